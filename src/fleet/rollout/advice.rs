@@ -15,6 +15,14 @@ pub(crate) fn format_release(group: &Group, host: &str) -> String {
     format_rollout_command("rollout release", Some(host), group)
 }
 
+/// Returns the command that lets a host take its turn in a rollout or, without one, reboot, whatever that takes down.
+pub(crate) fn format_override(host: &str, group: Option<&Group>) -> String {
+    match group {
+        Some(group) => format_rollout_command("rollout override", Some(host), group),
+        None => format_command("rollout override", &[host], &[]),
+    }
+}
+
 /// Returns a subcommand of `etcdctl host`.
 pub(crate) fn format_host_command(verb: &str, host: &str) -> String {
     format_command(&format!("host {verb}"), &[host], &[])

@@ -2,6 +2,8 @@
 //!
 //! The legacy rules check these limits when they replay the log, so the limits must not change.
 
+use serde::{Deserialize, Serialize};
+
 use super::instances::KEYS_MAX;
 use super::{
     Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RolloutStep, StepOrigin,
@@ -20,8 +22,28 @@ const NAME_BYTES_MAX: usize = 255;
 const KEY_BYTES_MAX: usize = 1024;
 const DIGEST_BYTES_MAX: usize = 64;
 
-/// A change of the records, as it is in the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// A request to the coordinator. The member that received it has authorized it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum FleetRequest {
+    Change(Box<Change>),
+    /// Drains a host for an operator, without waiting for other instances or for followers.
+    ForcedDrain {
+        host: String,
+        reason: String,
+        seen: u64,
+    },
+    /// Lets a host make the change that it waits for, whatever that takes down. Without a group, this covers all its
+    /// waiting hooks and its queued reboot.
+    Override {
+        host: String,
+        group: Option<Group>,
+    },
+}
+
+/// A change of the records. Below cluster version 6, it is written to the log as it is.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 #[expect(
     clippy::large_enum_variant,
     reason = "a log entry boxes the whole change"
@@ -138,6 +160,10 @@ pub(crate) enum Refusal {
         "root on {0} has registered this hook, so no other user may act for it: run it as root, or end the registration by removing its `rollout` once"
     )]
     Unproven(String),
+    #[error(
+        "{0} is not waiting for a turn or a reboot, so there is nothing to override: see etcdctl rollout status"
+    )]
+    NotWaiting(String),
 }
 
 pub(super) fn check_step(group: &Group, host: &str, request: &Request) -> Result<(), Refusal> {
@@ -187,4 +213,14 @@ fn check_name(what: &'static str, name: &str, bytes_max: usize) -> Result<(), Re
 fn check_reason(reason: &str) -> Result<(), Refusal> {
     let is_valid = reason.chars().nth(REASON_MAX).is_none();
     is_valid.then_some(()).ok_or(Refusal::LongReason)
+}
+
+/// Checks the names in a hook's `services`.
+pub(super) fn check_services(names: &[String]) -> Result<(), Refusal> {
+    if names.len() > KEYS_MAX {
+        return Err(Refusal::LargeStep);
+    }
+    names
+        .iter()
+        .try_for_each(|name| check_name("the name of a service", name, NAME_BYTES_MAX))
 }

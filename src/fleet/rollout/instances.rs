@@ -7,7 +7,7 @@ pub(super) const KEYS_MAX: usize = 64;
 pub(crate) type ListAnnounced<'a> = &'a dyn Fn(&str) -> Vec<String>;
 
 /// The keys of all instances of one service.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ServicePattern<'a> {
     pub(super) directory: &'a str,
     /// The text after the segment that names the instance; none if any may follow.
@@ -54,6 +54,19 @@ impl<'a> ServicePattern<'a> {
             Some(suffix) => format!("/{}*{suffix}", self.directory),
         }
     }
+}
+
+/// Returns whether a name in a hook's `services` selects an announcement: by the unit that its announcer is bound to, or by
+/// a key below `/services/NAME`.
+pub(crate) fn matches_service_name(name: &str, key: &str, unit: Option<&str>) -> bool {
+    fn without_suffix(name: &str) -> &str {
+        name.strip_suffix(".service").unwrap_or(name)
+    }
+    let name = without_suffix(name);
+
+    let mut segments = key.split('/').filter(|segment| !segment.is_empty());
+    let is_below_name = segments.next() == Some("services") && segments.next() == Some(name);
+    is_below_name || unit.map(without_suffix) == Some(name)
 }
 
 /// Returns announced keys as the records have them: sorted, bounded, and without empty segments.

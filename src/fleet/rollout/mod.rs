@@ -2,24 +2,27 @@
 //!
 //! - `step` and `news` have the messages between a host and the cluster, and `view` identifies a version of the keys.
 //! - `change` has the requests that change records, and `overview` has the records as the API shows them.
+//! - From cluster version 6 on, `state` has the records, and the `coordinator` on the leader decides how they change.
 //! - `legacy` has the records and rules of cluster versions 4 and 5.
 //! - `instances` groups announced keys into services, and `semaphore` is the value of the reboot lock.
 
 pub(crate) mod advice;
 mod change;
+pub(crate) mod coordinator;
 mod instances;
 pub(crate) mod legacy;
 mod news;
 mod overview;
 pub(crate) mod semaphore;
+pub(crate) mod state;
 mod step;
 mod view;
 
-pub(crate) use change::{Change, REASON_MAX, Refusal};
-pub(crate) use instances::{ListAnnounced, to_service_keys};
+pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
+pub(crate) use instances::{ListAnnounced, matches_service_name, to_service_keys};
 pub(crate) use news::{
-    HookFacts, OUTPUT_BYTES_MAX, OutCause, QueuePlace, RebootQueueing, RebootRequest, RolloutQuery,
-    StepOrigin, StepTrust, TurnNews, TurnWatch,
+    HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, RebootQueueing,
+    RebootRequest, RolloutQuery, StepOrigin, StepTrust, TurnNews, TurnTerms, TurnWatch,
 };
 pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,

@@ -1,4 +1,4 @@
-//! The messages that cluster version 5 adds to those of `step`.
+//! The details that accompany a step: the description of the hook, and its status in the queue.
 
 use std::fmt;
 
@@ -32,10 +32,17 @@ pub(crate) struct HookFacts {
     pub(crate) failed_step: String,
     /// The last lines of the failed step's output.
     pub(crate) output: String,
+    /// The names in the hook's `services`. Without them, the hook affects every service of its host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) affected: Option<Vec<String>>,
+    /// Whether `verify` failed already before the change; see [`TurnTerms::is_degraded`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_failing: bool,
 }
 
 /// The proof that a step comes from the host that it names.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum StepTrust {
     /// Any caller that may read the keys. Its step counts only within its rollout.
     #[default]
@@ -47,7 +54,7 @@ pub(crate) enum StepTrust {
 }
 
 /// The part of a step in the log that the member adds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StepOrigin {
     /// Seconds since 1970.
     pub(crate) time: u64,
@@ -84,6 +91,49 @@ pub(crate) struct TurnNews {
     pub(crate) skips_hold: bool,
     /// The last state that passed, for a new host during a halt. A watch needs no rights, and so never has it.
     pub(crate) last_good: Option<View>,
+    /// The terms of the hook's turn. They are none below cluster version 6, and empty without a turn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) terms: Option<TurnTerms>,
+}
+
+/// The facts about the fleet that a host needs during its turn.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct TurnTerms {
+    /// The keys of the affected instances whose traffic another instance can take, in the form of `to_service_keys`. Only
+    /// these may be withdrawn before the command.
+    pub(crate) replaceable: Vec<String>,
+    /// Whether some of the affected services were down before the turn, and others not. The hook then runs `verify` once
+    /// before the change, which shows whether its own service is among those that were down.
+    pub(crate) is_degraded: bool,
+    /// Whether root has allowed this change whatever it takes down, so that a failing follower must not stop it.
+    pub(crate) is_overridden: bool,
+}
+
+/// The cause of a wait, from cluster version 6 on. It is text, so that programs can show the causes that later releases add.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct ListedBlocker {
+    /// A stable name, such as `last-instance` or `failing-follower`.
+    pub(crate) kind: String,
+    pub(crate) reason: String,
+    /// Whether no pending turn can end the wait, so that it needs a repair or an operator.
+    pub(crate) is_stuck: bool,
+    /// The command that ends the wait.
+    pub(crate) command: Option<String>,
+    /// The harm that the command would do, as a phrase that follows "which", such as "takes /services/web down".
+    pub(crate) consequence: Option<String>,
+}
+
+impl ListedBlocker {
+    /// Returns the advice for ending the wait, as a sentence without its full stop.
+    pub(crate) fn advice(&self) -> Option<String> {
+        let command = self.command.as_ref()?;
+        Some(match &self.consequence {
+            Some(consequence) => format!("to go on anyway, which {consequence}, run {command}"),
+            None => format!("to go on, run {command}"),
+        })
+    }
 }
 
 /// A watch for the news of a hook or, without a group, of a reboot.
@@ -118,7 +168,7 @@ pub(crate) struct RebootQueueing {
 }
 
 /// A request for the drain of a reboot or, without a reason, to leave the queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RebootRequest {
     pub(crate) host: String,
     pub(crate) reason: Option<String>,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Group, Obstacle, OutCause, Phase, View};
+use super::{Cause, Group, ListedBlocker, Obstacle, OutCause, Phase, View};
 
 /// The rollouts and drains of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +18,31 @@ pub(crate) struct Overview {
     pub(crate) out: Vec<ListedOut>,
     #[serde(default)]
     pub(crate) reboots: Vec<ListedReboot>,
+    /// Whether the coordinator decides from observed health, as from cluster version 6 on.
+    #[serde(default)]
+    pub(crate) has_coordinator: bool,
+    /// The instances that the cluster remembers.
+    #[serde(default)]
+    pub(crate) instances: Vec<ListedInstance>,
+}
+
+/// One host's announcement of a service, as the cluster remembers it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListedInstance {
+    pub(crate) host: String,
+    pub(crate) key: String,
+    pub(crate) health: String,
+    pub(crate) is_redundant: bool,
+}
+
+/// A service that is not healthy on a host that has applied a change. The host has not passed while it has one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ServiceFault {
+    pub(crate) reason: String,
+    /// Whether the coordinator has stopped waiting for the service.
+    pub(crate) is_final: bool,
 }
 
 /// A host that is out, once for each cause.
@@ -33,6 +58,9 @@ pub(crate) struct ListedOut {
 pub(crate) struct ListedReboot {
     pub(crate) host: String,
     pub(crate) waits_for: Option<Obstacle>,
+    /// The exact cause of the wait, from cluster version 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) blocker: Option<ListedBlocker>,
 }
 
 /// A rollout with its hosts, by name.
@@ -90,6 +118,14 @@ pub(crate) struct ListedHost {
     pub(crate) reason: Option<String>,
     pub(crate) recursive: bool,
     pub(crate) waits_for: Option<Obstacle>,
+    /// The exact cause of the wait, from cluster version 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) blocker: Option<ListedBlocker>,
+    /// The reason why the rollout continues although this host has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) set_aside: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) service_fault: Option<ServiceFault>,
     /// The text of `waits_for`, and the command that overrides it, for the console.
     pub(crate) wait_reason: Option<String>,
     pub(crate) override_command: Option<String>,
@@ -133,6 +169,9 @@ pub(crate) struct OwnRecords {
     /// The turns whose command runs.
     #[serde(default)]
     pub(crate) running: Vec<Group>,
+    /// The keys of its services that another host has taken over, in the form of `to_service_keys`. They need not return.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) taken_over: Vec<String>,
     /// Whether turns and reboots share one queue, as from cluster version 5 on.
     #[serde(default)]
     pub(crate) has_rule: bool,

@@ -8,7 +8,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::advice::format_command;
-use super::{Group, HookFacts, OutCause, QueuePlace, RebootQueueing, TurnNews, View};
+use super::{
+    Group, HookFacts, ListedBlocker, OutCause, QueuePlace, RebootQueueing, TurnNews, View,
+};
 
 /// The key of CoreOS's reboot lock. A caller that may write it may drain its own host for a reboot.
 pub(crate) const REBOOT_LOCK: &str = "/coreos.com/updateengine/rebootlock/semaphore";
@@ -192,6 +194,10 @@ pub(crate) struct Response {
     /// None below cluster version 5, and for an agent of 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) news: Option<TurnNews>,
+    /// The exact cause of a wait, where `verdict` has the nearest one that earlier releases can parse. With an accepted
+    /// drain or override, it warns of what that takes down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) blocker: Option<ListedBlocker>,
 }
 
 impl Response {
@@ -201,6 +207,7 @@ impl Response {
             revision,
             verdict,
             news: None,
+            blocker: None,
         }
     }
 }

@@ -143,9 +143,14 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
             StatusCode::BAD_REQUEST
         }
         E::RebootLock(_)
-        | E::Refused(R::TooMany | R::Unreadable(..) | R::Unknown | R::Copied(_) | R::Unproven(_)) => {
-            StatusCode::CONFLICT
-        }
+        | E::Refused(
+            R::TooMany
+            | R::Unreadable(..)
+            | R::Unknown
+            | R::Copied(_)
+            | R::Unproven(_)
+            | R::NotWaiting(_),
+        ) => StatusCode::CONFLICT,
     };
     message(status, error)
 }

@@ -134,6 +134,7 @@ pub(super) fn facts(reader: &mut Reader<'_>) -> Result<HookFacts, Malformed> {
         has_held: reader.flag()?,
         failed_step: text(reader)?,
         output: text(reader)?,
+        ..HookFacts::default()
     })
 }
 

@@ -207,6 +207,7 @@ impl Machine {
             revision,
             verdict,
             news,
+            ..
         } = match response {
             Ok(response) => response,
             Err(error) => {

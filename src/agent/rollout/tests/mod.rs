@@ -86,6 +86,7 @@ fn a_host_fails_visibly_without_the_cluster_and_waits_only_so_long_for_another()
             Ok::<_, String>(Response {
                 revision: 3,
                 news: None,
+                blocker: None,
                 verdict,
             }),
             now,
@@ -105,6 +106,7 @@ fn a_host_returns_its_turn_also_if_the_keys_have_changed_meanwhile() {
         Ok::<_, String>(Response {
             revision: 3,
             news: None,
+            blocker: None,
             verdict: Verdict::Accepted,
         })
     };

@@ -37,6 +37,7 @@ impl Records {
             .extend(self.reboots.keys().map(|host| ListedReboot {
                 host: host.clone(),
                 waits_for: queue.find_obstacle(host, None),
+                blocker: None,
             }));
         for rollout in &mut overview.rollouts {
             for host in &mut rollout.hosts {
@@ -75,6 +76,7 @@ impl Records {
                 .map(name)
                 .collect(),
             has_rule: false,
+            taken_over: Vec::new(),
         }
     }
 }
@@ -111,6 +113,9 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
         reason: (host.phase.is_failure() || !host.reason.is_empty()).then(|| host.reason.clone()),
         recursive: host.recursive,
         waits_for: None,
+        blocker: None,
+        set_aside: None,
+        service_fault: None,
         wait_reason: None,
         override_command: None,
         out: None,

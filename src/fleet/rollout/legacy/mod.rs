@@ -6,10 +6,11 @@
 //! - Version 4: `turns` has the rules of one rollout, and `records` has all rollouts and drains.
 //! - Version 5: `additions` has the further records, `rule` their changes, and `standing` the steps of a hook. `queue`
 //!   decides which host may go out.
-//! - `listing` shows the records in the API.
+//! - `listing` shows the records in the API, and `migration` converts them to those of version 6.
 
 mod additions;
 mod listing;
+mod migration;
 mod queue;
 mod records;
 mod rule;

@@ -126,6 +126,7 @@ impl<'a> TurnQueue<'a> {
             },
             skips_hold: hook.is_some_and(|(rollout, own)| rollout.held.contains(&own.view.content)),
             last_good: None,
+            terms: None,
         }
     }
 

@@ -56,7 +56,7 @@ impl Registration {
     }
 
     /// Returns the last view that passed, also if that was below cluster version 5.
-    fn good(&self) -> Option<&View> {
+    pub(super) fn good(&self) -> Option<&View> {
         let applied = (self.phase == Phase::Applied).then_some(&self.view);
         (applied.or(self.standing.good.as_ref())).filter(|view| view.state != View::NONE)
     }

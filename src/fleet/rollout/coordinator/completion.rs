@@ -1,0 +1,148 @@
+//! The end of a rollout, and of a host's absence after a drain or a reboot.
+
+use std::time::Duration;
+
+use super::observations::Evidence;
+use super::timers::{Timer, Timers};
+use super::watch::find_doubt;
+use crate::fleet::rollout::state::{
+    FleetState, Health, HostRecord, Participant, ParticipantState, Priority, Rollout, RolloutState,
+    Watch,
+};
+use crate::fleet::rollout::{Cause, Group, View};
+
+/// The time after which a rollout ends although some hosts have not asked for the change, for example a stopped hook.
+const QUIET_LIMIT: Duration = Duration::from_secs(60);
+
+/// The longest time for which a host counts towards `at-once` after its drain. A service that is still down then counts
+/// like any other failed instance.
+const RETURN_LIMIT: Duration = Duration::from_secs(15);
+
+/// Ends the rollouts and absences that are complete.
+pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    let before = state.clone();
+
+    for (host, record) in &before.hosts {
+        if has_returned(&before, evidence, timers, host, record) {
+            state.update_host(host, |record| record.absence = None);
+        }
+    }
+
+    for (group, rollout) in &before.rollouts {
+        if let Some(finished) = finish_rollout(&before, timers, group, rollout) {
+            state.rollouts.insert(group.clone(), finished);
+        }
+    }
+}
+
+fn has_returned(
+    state: &FleetState,
+    evidence: &Evidence<'_>,
+    timers: &mut Timers,
+    host: &str,
+    record: &HostRecord,
+) -> bool {
+    let Some(absence) = &record.absence else {
+        return false;
+    };
+
+    let is_rebooting =
+        absence.cause == Cause::Reboot && (evidence.observed.holds_reboot_lock)(host);
+    let is_catching_up = !record.is_silent
+        && state
+            .hooks_of(host)
+            .any(|(_, participant)| participant.priority == Priority::CatchingUp);
+    if !record.drains.is_empty() || is_rebooting || is_catching_up {
+        return false;
+    }
+
+    let is_back = record.instances.values().all(|instance| {
+        matches!(instance.health, Health::Healthy | Health::Stopped)
+            || !instance.health.is_remembered()
+    });
+    absence.is_released
+        || is_back
+        || timers.elapsed(Timer::Returning(host.to_owned())) >= RETURN_LIMIT
+}
+
+/// Returns the rollout after its end, or none if it continues or nothing changes.
+fn finish_rollout(
+    state: &FleetState,
+    timers: &mut Timers,
+    group: &Group,
+    rollout: &Rollout,
+) -> Option<Rollout> {
+    let is_in_progress = rollout.participants.iter().any(|(host, participant)| {
+        let has_work = participant.has_turn() || participant.wanted().is_some();
+        let is_undecided = participant.watch == Some(Watch::Returning)
+            || find_doubt(state, host, participant).is_some();
+        has_work && is_expected(state, host, participant) || is_undecided
+    });
+    if is_in_progress || rollout.active_halt().is_some() {
+        return None;
+    }
+
+    let common = find_common_values(state, rollout);
+    let ends = rollout.state != RolloutState::Idle
+        && (common.is_some() || timers.elapsed(Timer::Quiet(group.clone())) >= QUIET_LIMIT);
+    let proven = if ends {
+        common.or_else(|| find_rolled_values(rollout))
+    } else {
+        common
+    };
+    let newly_proven = proven.filter(|view| {
+        rollout
+            .known_good
+            .first()
+            .is_none_or(|good| !good.has_values_of(view))
+    });
+    if !ends && newly_proven.is_none() {
+        return None;
+    }
+
+    let mut finished = rollout.clone();
+    finished.finish();
+    if let Some(view) = newly_proven {
+        finished.remember_good_values(view);
+    }
+    Some(finished)
+}
+
+/// Returns whether the rollout is incomplete without a host.
+fn is_expected(state: &FleetState, host: &str, participant: &Participant) -> bool {
+    let is_left_out =
+        state.has_drain(host, Cause::Operator) || participant.priority == Priority::Released;
+    let is_dead =
+        state.is_silent(host) && !participant.has_turn() && !state.has_drain(host, Cause::Reboot);
+    let is_faulty = participant.set_aside().is_some()
+        || participant.hook.is_new && participant.state.failure().is_some();
+    !is_left_out && !is_dead && !is_faulty
+}
+
+/// Returns the version of the keys that all expected hosts have applied, if at least one of them works with it.
+fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
+    let expected = || {
+        rollout
+            .participants
+            .iter()
+            .filter(|(host, participant)| is_expected(state, host, participant))
+            .map(|(_, participant)| participant)
+    };
+    let working =
+        expected().find(|participant| !matches!(participant.watch, Some(Watch::Down { .. })))?;
+    let view = working.passed.as_ref()?;
+
+    let is_common = expected().all(|participant| {
+        participant.state == ParticipantState::Applied && participant.has_passed_with(view)
+    });
+    is_common.then_some(view)
+}
+
+/// Returns the version of the keys that has passed on every host that asked for it.
+fn find_rolled_values(rollout: &Rollout) -> Option<&View> {
+    if let RolloutState::Rolling { passed, .. } = &rollout.state {
+        Some(passed)
+    } else {
+        None
+    }
+}

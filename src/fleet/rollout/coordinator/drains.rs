@@ -1,0 +1,172 @@
+//! The drains of hosts, by an operator or for a reboot.
+
+use super::observations::Evidence;
+use super::queue::{Answer, Queue, admit};
+use super::redundancy::note_peers;
+use crate::fleet::rollout::change::{RECORDS_MAX, check_drain};
+use crate::fleet::rollout::state::{Absence, FleetState, Priority, QueuedReboot, Ticket};
+use crate::fleet::rollout::{Cause, RebootRequest, Refusal, Verdict};
+
+/// A request to begin a drain or, without a reason, to end it.
+pub(super) struct Drain<'a> {
+    pub(super) host: &'a str,
+    pub(super) cause: Cause,
+    pub(super) reason: Option<&'a str>,
+    pub(super) seen: u64,
+    /// Whether the sender may make other hosts wait.
+    pub(super) is_trusted: bool,
+    /// Whether an operator wants the drain whatever it takes down.
+    pub(super) is_forced: bool,
+}
+
+/// Begins or ends a drain.
+pub(super) fn set_drain(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    drain: &Drain<'_>,
+) -> Result<Answer, Refusal> {
+    let &Drain { host, cause, .. } = drain;
+    if !is_current(state, drain)? {
+        return Ok(Answer::outdated());
+    }
+
+    let begins = drain.reason.is_some() && !state.has_drain(host, cause);
+    let answer = match cause {
+        _ if !begins => Answer::accepted(),
+        Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
+            .check_drain(host, drain.is_forced),
+        // An agent of 0.2.0 knows no queue. Apply the same rules to its reboot, but keep no place for it.
+        Cause::Reboot => {
+            let answer = admit_reboot(state, evidence, drain, true);
+            state.update_host(host, |record| record.reboot = None);
+            answer
+        }
+    };
+
+    if answer.verdict == Verdict::Accepted {
+        record_drain(state, evidence, drain);
+    }
+    Ok(answer)
+}
+
+/// Drains a host for its reboot once the rules allow that. A request without a reason leaves the queue.
+pub(super) fn request_reboot(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    request: &RebootRequest,
+) -> Result<Answer, Refusal> {
+    let host = request.host.as_str();
+    let drain = Drain {
+        host,
+        cause: Cause::Reboot,
+        reason: request.reason.as_deref(),
+        seen: request.seen,
+        is_trusted: request.origin.trust.is_trusted(),
+        is_forced: false,
+    };
+    if !is_current(state, &drain)? {
+        return Ok(Answer::outdated());
+    }
+
+    if drain.reason.is_none() {
+        if state
+            .hosts
+            .get(host)
+            .is_some_and(|record| record.reboot.is_some())
+        {
+            state.update_host(host, |record| record.reboot = None);
+            state.drained = state.next_revision();
+        }
+        return Ok(Answer::accepted());
+    }
+    if state.has_drain(host, Cause::Reboot) {
+        return Ok(Answer::accepted());
+    }
+
+    let answer = admit_reboot(state, evidence, &drain, request.is_overdue);
+    if answer.verdict == Verdict::Accepted {
+        state.update_host(host, |record| record.reboot = None);
+        record_drain(state, evidence, &drain);
+    }
+    Ok(answer)
+}
+
+/// Checks a request against the limits, and returns whether no drain has changed since its sender last looked.
+fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
+    check_drain(drain.host, drain.reason)?;
+
+    let adds_record = drain.reason.is_some() && !state.hosts.contains_key(drain.host);
+    if adds_record && state.hosts.len() >= RECORDS_MAX {
+        return Err(Refusal::TooMany);
+    }
+    Ok((state.drained..=state.revision).contains(&drain.seen))
+}
+
+fn admit_reboot(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    drain: &Drain<'_>,
+    is_overdue: bool,
+) -> Answer {
+    let new = QueuedReboot {
+        ticket: Ticket::new(state.next_revision()),
+        is_trusted: drain.is_trusted,
+        is_overridden: false,
+    };
+    state.update_host(drain.host, |record| {
+        record.reboot.get_or_insert(new).is_trusted = drain.is_trusted
+    });
+
+    admit(state, evidence, (drain.host, None), is_overdue)
+}
+
+fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'_>) {
+    let &Drain { host, cause, .. } = drain;
+    let revision = state.next_revision();
+    let was_drained = state.has_drain(host, cause);
+    let is_drained = drain.reason.is_some();
+
+    // Outdate earlier requests also if nothing changes, so that a late duplicate cannot reverse this one.
+    state.drained = revision;
+    state.update_host(host, |record| {
+        record.drains.remove(&cause);
+        record
+            .drains
+            .extend(drain.reason.map(|reason| (cause, reason.to_owned())));
+    });
+    if was_drained == is_drained {
+        return;
+    }
+
+    if is_drained {
+        note_peers(state, evidence, host);
+    }
+    if cause == Cause::Operator {
+        state.update_hooks(host, None, |participant| {
+            participant.end_turn();
+            participant.revision = revision;
+            if !is_drained && participant.hook.trust.is_trusted() {
+                participant.priority = Priority::CatchingUp;
+            }
+        });
+    }
+
+    state.update_host(host, |record| {
+        // Do not let the end of a reboot, or a reboot during maintenance, undo an operator's release.
+        let is_released = record
+            .absence
+            .as_ref()
+            .is_some_and(|absence| absence.is_released);
+        let is_in_maintenance = record.drains.contains_key(&Cause::Operator);
+        let stays_released =
+            is_released && cause == Cause::Reboot && (!is_drained || is_in_maintenance);
+
+        if drain.is_trusted && !stays_released {
+            record.absence = Some(Absence {
+                revision,
+                cause,
+                is_released: false,
+            });
+        }
+    });
+}

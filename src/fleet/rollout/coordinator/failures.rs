@@ -1,0 +1,319 @@
+//! Decides whether a failure is the change's fault, which halts the rollout, or the host's, which sets the host aside.
+
+use super::observations::Evidence;
+use super::redundancy::group_by_service;
+use super::rules::Rule;
+use crate::fleet::rollout::instances::ServicePattern;
+use crate::fleet::rollout::state::{
+    Availability, Failure, FleetState, Halt, HaltKind, Participant, Priority, RecoveryFailure,
+    Rollout, SetAside, Watch,
+};
+use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
+
+/// The longest time by which another host's failure may come first and still count as simultaneous, in seconds.
+const SIMULTANEOUS_SECONDS: u64 = 30;
+
+/// A host's report of a failed change.
+pub(super) struct FailureReport<'a> {
+    pub(super) group: &'a Group,
+    pub(super) host: &'a str,
+    pub(super) view: &'a View,
+    pub(super) phase: Phase,
+    pub(super) reason: &'a str,
+    pub(super) facts: &'a HookFacts,
+}
+
+/// The instances of a service on the hosts that a change has not touched.
+#[derive(Default)]
+pub(super) struct PeerCount {
+    /// The number that began to fail at about the given time, or later.
+    pub(super) failing: usize,
+    passing: usize,
+}
+
+/// The consequence of a failure.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Blame {
+    /// The rollout halts.
+    Change(HaltKind),
+    /// The host is set aside.
+    Host(SetAside),
+    /// The host serves no traffic, and retries at its own pace.
+    Nobody,
+}
+
+/// Records a failed change, and halts the rollout if the change is to blame.
+pub(super) fn record_failure(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    report: &FailureReport<'_>,
+) {
+    let &FailureReport {
+        group,
+        host,
+        view,
+        phase,
+        ..
+    } = report;
+    let before = state.clone();
+    let (Some(rollout), Some(old)) = (
+        state.rollouts.get_mut(group),
+        before.participant(host, group),
+    ) else {
+        return;
+    };
+
+    let blame = assign_blame(&before, evidence, rollout, old, report);
+    let mut failure = Failure::default();
+    if let Some(known) = old.state.failure()
+        && old.has_failed_with(view)
+    {
+        // Keep the first judgement, so that a repeated report does not undo a `resume`.
+        failure = known.clone();
+    } else {
+        let halt = Halt {
+            revision: before.next_revision(),
+            step: report.facts.failed_step.clone(),
+            ..rollout.describe_halt(host, view, report.reason, evidence.observed.unix_time)
+        };
+        failure.set_aside = act_on_blame(rollout, blame, halt);
+    }
+    report.reason.clone_into(&mut failure.reason);
+
+    // The first run of a new hook has broken a live service. Repair that before another host is touched.
+    let is_first_victim = old.hook.is_new
+        && phase == Phase::Failed
+        && (old.has_turn() || old.priority == Priority::Canary)
+        && rollout
+            .others(host)
+            .all(|(_, other)| other.passed.is_none());
+    let is_blamed = blame != Blame::Nobody && failure.set_aside.is_none();
+    let goes_first = is_blamed && (phase == Phase::RolledBack || is_first_victim);
+
+    let mut participant = old.clone();
+    let is_repeated = old.has_failed_with(view) && old.state.phase() == phase;
+    if !is_repeated {
+        participant.request = None;
+        participant.overridden = None;
+    }
+    if goes_first && old.priority != Priority::Released {
+        participant.priority = Priority::Canary;
+    } else if !is_blamed || old.hook.is_new || old.priority == Priority::CatchingUp {
+        participant.stop_going_first();
+    }
+    participant.fail(view, phase, failure);
+    rollout.participants.insert(host.to_owned(), participant);
+}
+
+/// Halts the rollout, or sets the host aside, because a service has stayed down after the host had passed.
+pub(super) fn record_lost_service(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    group: &Group,
+    host: &str,
+    key: &str,
+) {
+    let revision = state.next_revision();
+    let passed = state
+        .participant(host, group)
+        .and_then(|participant| participant.passed.clone());
+    let (Some(rollout), Some(view)) = (state.rollouts.get_mut(group), passed) else {
+        return;
+    };
+
+    // If the values are those from before the rollout, the change was an edit of the hook, and no recovery.
+    let has_same_values = rollout
+        .known_good
+        .first()
+        .is_some_and(|good| good.has_values_of(&view))
+        && rollout
+            .others(host)
+            .all(|(_, other)| other.has_passed_with(&view));
+    let blame = if Rule::Recovery.applies() && rollout.is_known_good(&view) && !has_same_values {
+        blame_in_recovery(rollout, host, &view)
+    } else {
+        Blame::Change(HaltKind::LostService)
+    };
+
+    let reason = format!("/{key} went down after the host had passed");
+    let halt = Halt {
+        revision,
+        step: String::from("observation"),
+        ..rollout.describe_halt(host, &view, &reason, evidence.observed.unix_time)
+    };
+    act_on_blame(rollout, blame, halt);
+}
+
+/// Counts the other instances of a service whose health says nothing about a rollout's change.
+pub(super) fn count_failing_peers(
+    state: &FleetState,
+    group: &Group,
+    (host, key): (&str, &str),
+    since: u64,
+) -> PeerCount {
+    let mut count = PeerCount::default();
+    let services = group_by_service(state);
+    let members = ServicePattern::of(key, host).and_then(|service| services.get(&service));
+
+    for peer in members
+        .into_iter()
+        .flatten()
+        .filter(|peer| peer.host != host)
+    {
+        let is_absent = state
+            .hosts
+            .get(peer.host)
+            .is_some_and(|record| record.absence.is_some());
+        let is_unproven_stranger =
+            peer.instance.is_unproven && state.participant(peer.host, group).is_none();
+        let is_touched = state
+            .hooks_of(peer.host)
+            .any(|(_, participant)| may_have_harmed(participant, peer.key));
+        if is_absent || is_unproven_stranger || is_touched {
+            continue;
+        }
+
+        if peer
+            .instance
+            .failing_since
+            .is_some_and(|start| start + SIMULTANEOUS_SECONDS >= since)
+        {
+            count.failing += 1;
+        } else if peer.instance.health.is_passing() {
+            count.passing += 1;
+        }
+    }
+    count
+}
+
+/// Returns whether a hook has changed an instance that was working until then.
+fn may_have_harmed(participant: &Participant, key: &str) -> bool {
+    let has_key = |keys: &[String]| keys.iter().any(|other| other == key);
+    let is_in_turn = participant
+        .state
+        .turn()
+        .is_some_and(|turn| has_key(&turn.working));
+    let is_observed = match &participant.watch {
+        Some(Watch::Observing { keys } | Watch::Lost { keys, .. }) => has_key(keys),
+        Some(Watch::Down { was_working, .. }) => *was_working,
+        Some(Watch::Returning) | None => false,
+    };
+    let has_failed_turn =
+        participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
+
+    is_in_turn || is_observed || has_failed_turn
+}
+
+fn assign_blame(
+    state: &FleetState,
+    evidence: &Evidence<'_>,
+    rollout: &Rollout,
+    participant: &Participant,
+    report: &FailureReport<'_>,
+) -> Blame {
+    let &FailureReport {
+        host, view, phase, ..
+    } = report;
+    if state.has_drain(host, Cause::Operator) {
+        return Blame::Nobody;
+    }
+
+    let runs_elsewhere = rollout
+        .others(host)
+        .any(|(_, other)| other.has_passed_with(view));
+    if participant.hook.is_new && runs_elsewhere {
+        // A new hook that rolls back has a live service, which endless retries would keep restarting.
+        let has_live_service = participant
+            .state
+            .turn()
+            .is_some_and(|turn| !turn.working.is_empty());
+        let rolls_back = matches!(phase, Phase::RollingBack | Phase::RolledBack);
+        return if has_live_service && rolls_back {
+            Blame::Host(SetAside::KnownGood)
+        } else {
+            Blame::Nobody
+        };
+    }
+
+    // A rejection comes from the template or its check, so the health of the service does not explain it.
+    if let Some(turn) = participant.state.turn()
+        && phase != Phase::Rejected
+    {
+        let was_down = match turn.availability {
+            Availability::Up => false,
+            Availability::Degraded => report.facts.was_failing,
+            Availability::Down => true,
+        };
+        if was_down && Rule::DownHostsFirst.applies() {
+            return Blame::Host(SetAside::WasDown);
+        }
+
+        let fails_everywhere = |key: &String| {
+            let own_failure = state
+                .instance(host, key)
+                .and_then(|instance| instance.failing_since);
+            let peers = count_failing_peers(
+                state,
+                report.group,
+                (host, key),
+                own_failure.unwrap_or(evidence.observed.unix_time),
+            );
+            peers.failing > 0 && peers.passing == 0
+        };
+        let is_halting_host = rollout.active_halt().is_some_and(|halt| halt.host == host);
+        if !is_halting_host && turn.working.iter().any(fails_everywhere) {
+            return Blame::Host(SetAside::SharedFailure);
+        }
+    }
+
+    if Rule::Recovery.applies()
+        && rollout.is_known_good(view)
+        && !participant.is_edit(view)
+        && !participant.hook.is_new
+    {
+        blame_in_recovery(rollout, host, view)
+    } else if phase == Phase::Rejected {
+        Blame::Change(HaltKind::Rejection)
+    } else {
+        Blame::Change(HaltKind::FailedTurn)
+    }
+}
+
+/// Judges a healthy host's failure with values that the fleet has run before. A second one shows that they have become wrong.
+fn blame_in_recovery(rollout: &Rollout, host: &str, view: &View) -> Blame {
+    let is_second = rollout
+        .recovery_failure
+        .as_ref()
+        .is_some_and(|first| first.host != host && first.view.has_values_of(view));
+    if is_second {
+        Blame::Change(HaltKind::FailedRecovery)
+    } else {
+        Blame::Host(SetAside::KnownGood)
+    }
+}
+
+/// Halts the rollout if the change is to blame. Returns the reason for setting the host aside, if there is one.
+fn act_on_blame(rollout: &mut Rollout, blame: Blame, halt: Halt) -> Option<SetAside> {
+    match blame {
+        Blame::Change(cause) => {
+            rollout
+                .proven_files
+                .retain(|files| *files != halt.view.content);
+            rollout.begin_halt(Halt { cause, ..halt });
+            None
+        }
+        Blame::Host(cause) => {
+            if cause == SetAside::KnownGood && !halt.hook.is_new {
+                rollout.recovery_failure = Some(RecoveryFailure {
+                    host: halt.host,
+                    view: halt.view,
+                });
+            }
+            if cause != SetAside::WasDown {
+                rollout.narrow();
+            }
+            Some(cause)
+        }
+        Blame::Nobody => None,
+    }
+}

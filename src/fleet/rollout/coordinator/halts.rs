@@ -1,0 +1,322 @@
+//! When a halt begins, which hosts it binds, and when it ends.
+
+use std::collections::BTreeSet;
+
+use crate::fleet::rollout::state::{
+    Availability, Halt, HaltKind, HookSettings, Participant, Priority, Rollout,
+};
+use crate::fleet::rollout::{Obstacle, Phase, View};
+
+impl Rollout {
+    /// Returns the halt that keeps a client from a view. Clients take no part in the rollout, and have no exemptions.
+    pub(crate) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
+        self.halts()
+            .find(|halt| halt.blocks(view) && !halt.exempts(host, view))
+            .map(to_obstacle)
+    }
+
+    /// Returns the halt, or the mismatch between hooks, that keeps a participant from the view that it wants.
+    pub(super) fn find_prohibition(
+        &self,
+        host: &str,
+        participant: &Participant,
+        availability: Availability,
+    ) -> Option<Obstacle> {
+        let request = participant.request.as_ref()?;
+        let wanted = request.wanted.as_ref()?;
+        let hook = &participant.hook;
+
+        // Let a host that these values have broken keep trying them, because it has nothing else to run.
+        let is_released = participant.priority == Priority::Released && !hook.is_new;
+        if request.is_retry && !is_released {
+            return None;
+        }
+
+        let binds = |halt: &&Halt| {
+            let has_other_file = halt.is_of_file && !halt.covers_file(hook);
+            let needs_recovery = halt.cause == HaltKind::FailedRecovery
+                && availability == Availability::Down
+                && wanted.has_values_of(&halt.view);
+            let is_forbidden = halt.blocks(wanted) && !halt.exempts(host, wanted);
+            !has_other_file
+                && !needs_recovery
+                && (is_forbidden || self.has_other_keys(halt, host, hook))
+        };
+        if let Some(halt) = self.halts().find(binds)
+            && !self.wants_fleet_values(participant)
+        {
+            return Some(to_obstacle(halt));
+        }
+
+        let wider = self.find_wider_hook(host, hook, wanted)?;
+        Some(Obstacle::Recursive {
+            host: wider.to_owned(),
+        })
+    }
+
+    /// Returns whether a new host asks for the values that the fleet runs, which no halt denies it.
+    pub(super) fn wants_fleet_values(&self, participant: &Participant) -> bool {
+        let Some(wanted) = participant.wanted() else {
+            return false;
+        };
+
+        let is_last_good = self
+            .find_last_good(participant)
+            .is_some_and(|good| good.has_values_of(wanted));
+        let is_idle = participant
+            .request
+            .as_ref()
+            .is_some_and(|request| request.is_idle);
+        let is_running = || {
+            self.participants
+                .values()
+                .any(|other| other.has_passed_with(wanted))
+        };
+        is_last_good || is_idle && self.is_known_good(wanted) && is_running()
+    }
+
+    /// Returns the last version that passed before the halt, for a host that has never passed.
+    pub(crate) fn find_last_good(&self, participant: &Participant) -> Option<&View> {
+        if !participant.hook.is_new {
+            return None;
+        }
+        let halt = self.halts().next()?;
+        let is_not_halted = |view: &&View| !self.halts().any(|halt| view.has_values_of(&halt.view));
+
+        let running = self
+            .participants
+            .values()
+            .filter(|other| other.hook.keys == participant.hook.keys)
+            .filter_map(|other| other.passed.as_ref())
+            .filter(is_not_halted)
+            .max_by_key(|view| view.index);
+        if running.is_none() && halt.cause == HaltKind::LostService {
+            // The bad values have reached every host, so fall back on those from before the rollout.
+            return self.known_good.iter().find(is_not_halted);
+        }
+        running
+    }
+
+    /// Ends the halt if a host's step shows that the values have changed since.
+    pub(super) fn note_version(&mut self, host: &str, hook: &HookSettings, view: &View) {
+        let Some(mut halt) = self.halts().next().cloned() else {
+            return;
+        };
+
+        let is_comparable = self.find_wider_hook(host, hook, view).is_none()
+            && !self.has_other_keys(&halt, host, hook);
+        if is_comparable {
+            halt.note_version(view);
+            self.halt(halt);
+        }
+    }
+
+    /// Returns the halt that a host's failure would cause, without its revision, cause and step.
+    pub(super) fn describe_halt(&self, host: &str, view: &View, reason: &str, time: u64) -> Halt {
+        let failed = self.participants.get(host);
+        let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
+
+        // Suspect every edited hook file, because each may have its host's own paths, so that digests cannot match edits.
+        let suspect_files = match self.active_halt() {
+            // Keep the earlier suspects after a retry, which says nothing about the files that were corrected meanwhile.
+            Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
+                earlier.suspect_files.clone()
+            }
+            _ if failed.is_some_and(Participant::has_edited_file) => self.list_edited_files(host),
+            Some(_) | None => Vec::new(),
+        };
+
+        Halt {
+            host: host.to_owned(),
+            hook,
+            view: view.clone(),
+            reason: reason.to_owned(),
+            time,
+            suspect_files,
+            ..Halt::default()
+        }
+    }
+
+    /// Halts a version of the keys, unless another host's failure covers it already.
+    pub(super) fn begin_halt(&mut self, mut new: Halt) {
+        // Replace a halt that one host's success would lift, because this failure says more about the values.
+        let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
+        if self
+            .active_halt()
+            .is_some_and(|old| old.view.has_values_of(&new.view) && is_weaker(old))
+        {
+            self.end_halt();
+        }
+
+        let covering = self
+            .halts()
+            .next()
+            .filter(|old| old.blocks(&new.view))
+            .cloned();
+        if let Some(old) = covering {
+            let is_retry = old.host == new.host && old.view.has_values_of(&new.view);
+            if is_retry {
+                let has_other_directories = old.view.state != new.view.state;
+                new.view.index = if has_other_directories {
+                    old.view.index.max(new.view.index)
+                } else {
+                    old.view.index
+                };
+                self.halt(Halt {
+                    revision: old.revision,
+                    fixed_at: old.fixed_at,
+                    ..new
+                });
+            }
+            return;
+        }
+
+        // Another host may have seen the fix already. Trust only hooks that read the same keys.
+        let is_recursive = self.participants.values().any(|other| other.hook.recursive);
+        for other in self.participants.values() {
+            if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
+                new.note_version(&other.view);
+            }
+        }
+        self.halt(new);
+    }
+
+    /// Narrows or ends the halt because a host has passed with the halted values. `before` is its record until then.
+    pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
+        let Some(mut halt) = self
+            .active_halt()
+            .filter(|halt| halt.view.has_values_of(view))
+            .cloned()
+        else {
+            return;
+        };
+
+        if halt.host != host {
+            // The values work elsewhere, so the fault lies with the host that has never passed.
+            if halt.hook.is_new && !halt.is_of_file {
+                self.end_halt();
+            }
+            return;
+        }
+
+        // A host that has lost its service keeps repeating that it has applied the files, which refutes nothing.
+        let is_repetition =
+            before.state.phase() == Phase::Applied && view.content == halt.view.content;
+        if is_repetition && matches!(halt.cause, HaltKind::LostService | HaltKind::FailedRecovery) {
+            return;
+        }
+
+        // If the edit was reverted, the edits that have reached other hosts since the failure are no corrections.
+        let was_reverted =
+            before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
+        if was_reverted && !halt.is_of_file {
+            halt.suspect_files = self.list_edited_files(host);
+        }
+        halt.suspect_files
+            .retain(|file| Some(file) != before.hook.file.as_ref());
+
+        if halt.hook.file != before.hook.file && self.is_file_pending(&halt) {
+            self.halt(Halt {
+                is_of_file: true,
+                ..halt
+            });
+        } else if halt.view.state != view.state {
+            // Only directories differed. Keep the halt for hosts that lag behind and still see them.
+            let fixed_at = (view.index > halt.view.index).then_some(view.index);
+            self.halt(Halt { fixed_at, ..halt });
+        } else {
+            self.hand_halt_over(&halt);
+        }
+    }
+
+    /// Ends the halt of a hook file once no host is left that would apply that file.
+    pub(super) fn end_halt_of_replaced_file(&mut self) {
+        if self
+            .active_halt()
+            .is_some_and(|halt| halt.is_of_file && !self.is_file_pending(halt))
+        {
+            self.end_halt();
+        }
+    }
+
+    /// Ends a halt that its host has refuted, unless another host has failed with the same values.
+    fn hand_halt_over(&mut self, refuted: &Halt) {
+        let successor = self.others(&refuted.host).find_map(|(host, other)| {
+            let failure = other.state.failure()?;
+            if !other.has_failed_with(&refuted.view)
+                || other.hook.is_new
+                || failure.set_aside.is_some()
+            {
+                return None;
+            }
+
+            let view = View {
+                content: other.view.content.clone(),
+                ..refuted.view.clone()
+            };
+            let cause = if other.state.phase() == Phase::Rejected {
+                HaltKind::Rejection
+            } else {
+                HaltKind::FailedTurn
+            };
+            Some(Halt {
+                revision: refuted.revision,
+                cause,
+                ..self.describe_halt(host, &view, &failure.reason, refuted.time)
+            })
+        });
+
+        match successor {
+            Some(halt) => self.halt(halt),
+            None => self.end_halt(),
+        }
+    }
+
+    /// Returns whether a hook reads other keys than the failed one, so that its digests cannot show a fix. Only the failed
+    /// host can then end the halt.
+    fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
+        let can_be_ended = halt.fixed_at.is_none()
+            && halt.host != host
+            && self.participants.contains_key(&halt.host);
+        can_be_ended && halt.hook.keys != hook.keys
+    }
+
+    /// Returns a host with a recursive hook, if this hook is not recursive and sees other keys than all such hosts.
+    fn find_wider_hook<'a>(
+        &'a self,
+        host: &'a str,
+        hook: &HookSettings,
+        view: &View,
+    ) -> Option<&'a str> {
+        let recursive = || self.others(host).filter(|(_, other)| other.hook.recursive);
+        if hook.recursive || recursive().any(|(_, other)| other.view.state == view.state) {
+            return None;
+        }
+        recursive().next().map(|(name, _)| name.as_str())
+    }
+
+    fn list_edited_files(&self, except: &str) -> Vec<String> {
+        let edited = self
+            .others(except)
+            .filter(|(_, other)| other.has_edited_file());
+        let files: BTreeSet<String> = edited
+            .filter_map(|(_, other)| other.hook.file.clone())
+            .collect();
+        files.into_iter().collect()
+    }
+
+    /// Returns whether a host has yet to apply the hook file that failed, or a suspect one.
+    fn is_file_pending(&self, halt: &Halt) -> bool {
+        let is_pending = |other: &Participant| {
+            other.state.phase() != Phase::Applied && halt.covers_file(&other.hook)
+        };
+        halt.hook.file.is_some() && self.participants.values().any(is_pending)
+    }
+}
+
+fn to_obstacle(halt: &Halt) -> Obstacle {
+    Obstacle::Halted {
+        host: halt.host.clone(),
+        reason: halt.reason.clone(),
+    }
+}

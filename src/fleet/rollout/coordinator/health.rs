@@ -1,0 +1,284 @@
+//! The health of each instance, and when the cluster learns and forgets one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::observations::{AnnouncerState, Evidence, ObservedHost, ObservedService, SILENCE};
+use super::timers::{Timer, Timers};
+use crate::fleet::rollout::change::RECORDS_MAX;
+use crate::fleet::rollout::instances::KEYS_MAX;
+use crate::fleet::rollout::state::{FleetState, Health, Participant, Redundancy, ServiceInstance};
+use crate::fleet::rollout::{Change, RebootRequest};
+
+/// The time for which a deliberately stopped instance is still remembered, so that a stop and a start count as a restart.
+const STOP_GRACE: Duration = Duration::from_secs(7);
+
+/// The silence after which an ephemeral instance is forgotten.
+const EPHEMERAL_SILENCE: Duration = Duration::from_secs(10 * 60);
+
+/// Remembers the instances that a request names. They are all that is known about a host that cannot report.
+pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>, change: &Change) {
+    let (host, keys, is_trusted) = if let Change::Step {
+        host,
+        origin: Some(origin),
+        ..
+    }
+    | Change::Reboot(RebootRequest { host, origin, .. }) = change
+    {
+        (host, &origin.services, origin.trust.is_trusted())
+    } else if let Change::Drain {
+        host,
+        services: Some(services),
+        ..
+    } = change
+    {
+        (host, services, true)
+    } else {
+        return;
+    };
+
+    // Do not let a local user without rights add to what a host's own daemon reports.
+    if !is_trusted && evidence.observed.hosts.contains_key(host) {
+        return;
+    }
+
+    for key in keys.iter().filter(|key| evidence.is_announced(key)) {
+        let instance = ServiceInstance {
+            is_unproven: !is_trusted,
+            ..ServiceInstance::default()
+        };
+        remember(state, host, key, instance);
+    }
+}
+
+/// Brings the instances and the silence of all hosts up to date.
+pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    learn_from_reports(state, evidence);
+    if state.is_migrating && timers.elapsed(Timer::Migrating) >= SILENCE {
+        state.is_migrating = false;
+    }
+
+    let before = state.clone();
+    let participants = before
+        .rollouts
+        .values()
+        .flat_map(|rollout| rollout.participants.keys());
+    for host in BTreeSet::from_iter(before.hosts.keys().chain(participants)) {
+        if !evidence.observed.hosts.contains_key(host) {
+            learn_from_keys(state, evidence, host);
+        }
+        observe_silence(state, evidence, host);
+
+        for (key, instance) in before.instances_of(host) {
+            let updated = observe_instance(state, evidence, timers, (host, key), instance);
+            if updated.as_ref() != Some(instance) {
+                state.update_host(host, |record| {
+                    record.instances.remove(key);
+                    record
+                        .instances
+                        .extend(updated.map(|updated| (key.clone(), updated)));
+                });
+            }
+        }
+    }
+}
+
+fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
+    for (host, report) in evidence.observed.hosts {
+        for service in report
+            .services
+            .iter()
+            .filter(|service| service.state.claims_key())
+        {
+            if !report.is_silent() && evidence.is_announced(&service.key) {
+                remember(state, host, &service.key, ServiceInstance::default());
+            } else if report.is_silent() && state.is_migrating {
+                // The host died before the coordinator existed. Assume redundancy, because a needless wait is the lesser harm.
+                let instance = ServiceInstance {
+                    redundancy: Redundancy::Redundant,
+                    ..ServiceInstance::default()
+                };
+                remember(state, host, &service.key, instance);
+            }
+        }
+    }
+}
+
+/// Remembers the keys `/services/NAME/HOST` of a host that takes part in a rollout and sends no reports.
+fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
+    let is_trusted = state
+        .hooks_of(host)
+        .any(|(_, participant)| participant.hook.trust.is_trusted());
+
+    for key in evidence.listing("services/").keys() {
+        if key.split('/').nth(2) == Some(host) {
+            let instance = ServiceInstance {
+                is_unproven: !is_trusted,
+                ..ServiceInstance::default()
+            };
+            remember(state, host, key, instance);
+        }
+    }
+}
+
+/// Adds an instance, unless it is known or exceeds a limit.
+fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInstance) {
+    let can_add = match state.hosts.get(host) {
+        Some(record) => !record.instances.contains_key(key) && record.instances.len() < KEYS_MAX,
+        None => state.hosts.len() < RECORDS_MAX,
+    };
+
+    if can_add {
+        state.update_host(host, |record| {
+            record.instances.insert(key.to_owned(), instance);
+        });
+    }
+}
+
+fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
+    let is_silent = match evidence.observed.hosts.get(host) {
+        Some(report) => report.is_silent(),
+        // A restart of all members loses the reports, so only the records show that the host used to send them.
+        None => state
+            .instances_of(host)
+            .any(|(_, instance)| instance.is_reported),
+    };
+    let has_records = state.hooks_of(host).next().is_some()
+        || state.hosts.get(host).is_some_and(|record| {
+            !record.instances.is_empty() || record.absence.is_some() || record.reboot.is_some()
+        });
+
+    let is_silent = is_silent && has_records;
+    if is_silent == state.is_silent(host) {
+        return;
+    }
+    state.update_host(host, |record| record.is_silent = is_silent);
+
+    // Take a dead host out of the queue at once. If it is alive after all, it asks again.
+    if is_silent {
+        state.update_host(host, |record| record.reboot = None);
+        state.update_hooks(host, None, Participant::suspend_request);
+    }
+}
+
+/// Returns an instance as it is now, or none if the cluster forgets it.
+fn observe_instance(
+    state: &FleetState,
+    evidence: &Evidence<'_>,
+    timers: &mut Timers,
+    (host, key): (&str, &str),
+    before: &ServiceInstance,
+) -> Option<ServiceInstance> {
+    let report = evidence.observed.hosts.get(host);
+    let announcer = report.and_then(|report| report.service(key));
+    let mut instance = before.clone();
+
+    if let Some(announcer) = announcer {
+        describe(&mut instance, announcer);
+    } else if let Some(deadline) = evidence.find_deadline(key)
+        && instance.is_reported
+    {
+        // A key that is renewed without any report belongs to an announcer that can no longer send one.
+        instance.is_reported =
+            !timers.was_renewed(Timer::Unreported(host.to_owned(), key.to_owned()), deadline);
+    }
+
+    let announcer = announcer.map(|announcer| announcer.state);
+    let health = rate(state, evidence, (host, key), &instance, announcer);
+    if before.health.is_remembered() || health.is_passing() {
+        instance.health = health;
+    }
+
+    let is_failing = matches!(instance.health, Health::Suspect | Health::Failed);
+    instance.failing_since =
+        is_failing.then(|| before.failing_since.unwrap_or(evidence.observed.unix_time));
+    instance.failing_follower = (evidence.observed.find_failing_follower)(key);
+
+    let is_in_turn_or_reboot = || {
+        let is_absent = state
+            .hosts
+            .get(host)
+            .is_some_and(|record| record.absence.is_some());
+        is_absent
+            || state
+                .hooks_of(host)
+                .any(|(_, participant)| participant.has_turn())
+    };
+    let is_forgotten = if instance.health == Health::Released {
+        !evidence.is_announced(key) && !state.is_migrating
+    } else if instance.health == Health::Stopped {
+        !is_in_turn_or_reboot()
+            && timers.elapsed(Timer::Stopped(host.to_owned(), key.to_owned())) >= STOP_GRACE
+    } else if instance.health == Health::TakenOver && announcer.is_none() {
+        !is_in_turn_or_reboot() && !evidence.is_announced(key)
+    } else if instance.is_ephemeral {
+        let has_shut_down = announcer == Some(AnnouncerState::ShutDown) && !is_in_turn_or_reboot();
+        has_shut_down
+            || state.is_silent(host)
+                && timers.elapsed(Timer::Silent(host.to_owned())) >= EPHEMERAL_SILENCE
+    } else {
+        false
+    };
+    (!is_forgotten).then_some(instance)
+}
+
+fn describe(instance: &mut ServiceInstance, announcer: &ObservedService) {
+    instance.unit.clone_from(&announcer.unit);
+    instance.declared_redundant = announcer.declared_redundant;
+    instance.has_check = announcer
+        .check_period
+        .is_some_and(|period| !period.is_zero());
+    instance.is_ephemeral = announcer.is_ephemeral;
+    instance.is_reported = true;
+    instance.is_unproven = false;
+}
+
+/// Returns the health that an instance's key and its announcer show. The key is current, while the report may lag.
+fn rate(
+    state: &FleetState,
+    evidence: &Evidence<'_>,
+    (host, key): (&str, &str),
+    instance: &ServiceInstance,
+    announcer: Option<AnnouncerState>,
+) -> Health {
+    if state.is_silent(host) && announcer != Some(AnnouncerState::Stopped) {
+        return Health::Silent;
+    }
+
+    let claims_key = announcer.map_or(!instance.is_reported, AnnouncerState::claims_key);
+    let has_key =
+        evidence.is_announced(key) && (claims_key || !is_claimed_elsewhere(evidence, key));
+    if has_key {
+        return match announcer {
+            Some(AnnouncerState::Announced) => Health::Healthy,
+            Some(AnnouncerState::Settling) => Health::Settling,
+            None if !instance.is_reported => Health::Healthy,
+            Some(_) | None => Health::Suspect,
+        };
+    }
+
+    match announcer {
+        Some(
+            AnnouncerState::Announced | AnnouncerState::Settling | AnnouncerState::Disconnected,
+        ) => Health::Disconnected,
+        Some(AnnouncerState::Withdrawn) => Health::Withdrawn,
+        Some(AnnouncerState::Stopped) => Health::Stopped,
+        Some(AnnouncerState::ShutDown) => Health::Silent,
+        None if state.is_drained(host) => Health::Withdrawn,
+        Some(AnnouncerState::Suspect | AnnouncerState::Down) | None => Health::Failed,
+    }
+}
+
+/// Returns whether a reporting host claims a key. Hosts that hand a role to each other may share one key.
+fn is_claimed_elsewhere(evidence: &Evidence<'_>, key: &str) -> bool {
+    let claims = |report: &ObservedHost| {
+        report
+            .service(key)
+            .is_some_and(|service| service.state.claims_key())
+    };
+    evidence
+        .observed
+        .hosts
+        .values()
+        .any(|report| !report.is_silent() && claims(report))
+}

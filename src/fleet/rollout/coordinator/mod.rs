@@ -1,0 +1,252 @@
+//! The coordinator: the rules of rollouts, drains and reboots from cluster version 6 on. `docs/rollouts.md` states them.
+//!
+//! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three stages:
+//!
+//! 1. It records what the hosts observe: the `health` of each instance, the `redundancy` of each service, and the services
+//!    of updated hosts (`watch`).
+//! 2. It carries out the request: one of a hook's `steps`, which may lead to `failures` and `halts`; one of the `drains`;
+//!    or a command of an `operator`.
+//! 3. It ends the rollouts and absences that are complete (`completion`).
+//!
+//! The `queue` then follows from the records and the announcements alone, so every member can tell a host why it waits.
+
+mod completion;
+mod drains;
+mod failures;
+mod halts;
+mod health;
+mod listing;
+mod observations;
+mod operator;
+mod queue;
+mod redundancy;
+pub(crate) mod rules;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod watch;
+
+use std::time::Duration;
+
+pub(crate) use self::observations::{
+    Announcement, AnnouncerState, Observations, ObservedHost, ObservedService,
+};
+use self::observations::{Evidence, SILENCE};
+use self::queue::Answer;
+pub(crate) use self::queue::Queue;
+use self::steps::Step;
+use self::timers::Timers;
+use super::state::{FleetState, Health, Redundancy, RolloutState};
+use super::{Cause, Change, FleetRequest, Refusal, Response, StepOrigin};
+
+/// The longest time between two decisions. After a longer pause the cluster was unavailable, and all timers restart.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The part of the rules' state that is not replicated. Each leader begins its term with a new one.
+#[derive(Debug, Default)]
+pub(crate) struct Coordinator {
+    timers: Timers,
+    /// The time at which the timers last restarted.
+    started: Duration,
+    last_decision: Option<Duration>,
+    /// Whether every host has reported since then, or the time for that has passed.
+    has_fresh_reports: bool,
+}
+
+/// The result of a request or of a timer tick.
+#[derive(Debug)]
+pub(crate) struct Decision {
+    /// The response, without its `news`. It holds only once `state` is committed.
+    pub(crate) response: Response,
+    /// The records with their next revision, or none if they stay as they are.
+    pub(crate) state: Option<FleetState>,
+    /// The keys that must still be announced when `state` is committed, because they take over another instance's traffic.
+    pub(crate) required_announcements: Vec<String>,
+}
+
+impl Coordinator {
+    /// Decides a request or, without one, handles a timer tick. Call it at least once a second.
+    ///
+    /// # Errors
+    ///
+    /// The request is not valid, exceeds a limit, or names a rollout or a host that does not exist.
+    pub(crate) fn decide(
+        &mut self,
+        before: &FleetState,
+        observed: &Observations<'_>,
+        request: Option<&FleetRequest>,
+    ) -> Result<Decision, Refusal> {
+        self.advance(before, observed);
+        let evidence = Evidence::new(observed, self.has_fresh_reports);
+        let mut state = before.clone();
+
+        if let Some(FleetRequest::Change(change)) = request {
+            health::learn_from_request(&mut state, &evidence, change);
+        }
+        if self.has_fresh_reports {
+            health::observe(&mut state, &evidence, &mut self.timers);
+            redundancy::observe(&mut state, &evidence, &mut self.timers);
+            watch::observe(&mut state, &evidence, &mut self.timers);
+        }
+
+        let answer = match request {
+            Some(request) => carry_out(&mut state, &evidence, request)?,
+            None => Answer::accepted(),
+        };
+
+        if self.has_fresh_reports {
+            completion::observe(&mut state, &evidence, &mut self.timers);
+        }
+        self.timers.stop_unused();
+
+        let has_changed = state != *before;
+        if has_changed {
+            state.revision = before.next_revision();
+        }
+        Ok(Decision {
+            response: Response {
+                blocker: answer.blocker,
+                ..Response::new(state.revision, answer.verdict)
+            },
+            state: has_changed.then_some(state),
+            required_announcements: answer.substitutes,
+        })
+    }
+
+    /// Returns whether a decision may soon depend on a report, so that the leader should gather reports and tick often.
+    pub(crate) fn is_busy(&self, state: &FleetState) -> bool {
+        let has_active_rollout = state.rollouts.values().any(|rollout| {
+            let is_rolling = matches!(
+                rollout.state,
+                RolloutState::Canary | RolloutState::Rolling { .. }
+            );
+            let has_waiter = rollout
+                .participants
+                .values()
+                .any(|participant| participant.wanted().is_some());
+            is_rolling || has_waiter && rollout.active_halt().is_none()
+        });
+
+        let has_changing_host = state.hosts.values().any(|host| {
+            let is_returning = host.absence.is_some() && host.drains.is_empty();
+            let has_unsettled_instance = host.instances.values().any(|instance| {
+                matches!(
+                    instance.health,
+                    Health::Settling | Health::Suspect | Health::Disconnected
+                ) || instance.has_check && instance.redundancy == Redundancy::Overlapping
+            });
+            is_returning || has_unsettled_instance || host.reboot.is_some()
+        });
+
+        !self.has_fresh_reports || has_active_rollout || has_changing_host
+    }
+
+    /// Moves the timers to the present, and ends the wait for reports that follows an election or an outage.
+    fn advance(&mut self, state: &FleetState, observed: &Observations<'_>) {
+        let now = observed.now;
+        let was_paused = self
+            .last_decision
+            .is_none_or(|last| now.saturating_sub(last) > PAUSE_MAX);
+        if was_paused {
+            *self = Self {
+                started: now,
+                ..Self::default()
+            };
+        }
+        self.last_decision = Some(now);
+        self.timers.set_time(now);
+
+        if !self.has_fresh_reports {
+            let lacks_report = state.hosts.iter().any(|(name, host)| {
+                let is_expected =
+                    !host.is_silent && host.instances.values().any(|instance| instance.is_reported);
+                is_expected && observed.hosts.get(name).is_none_or(ObservedHost::is_silent)
+            });
+            self.has_fresh_reports = !lacks_report || now >= self.started + SILENCE;
+        }
+    }
+}
+
+fn carry_out(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    request: &FleetRequest,
+) -> Result<Answer, Refusal> {
+    match request {
+        FleetRequest::Change(change) => carry_out_change(state, evidence, change),
+        FleetRequest::ForcedDrain { host, reason, seen } => {
+            let drain = drains::Drain {
+                host,
+                cause: Cause::Operator,
+                reason: Some(reason),
+                seen: *seen,
+                is_trusted: true,
+                is_forced: true,
+            };
+            drains::set_drain(state, evidence, &drain)
+        }
+        FleetRequest::Override { host, group } => {
+            operator::override_wait(state, evidence, host, group.as_ref())
+        }
+    }
+}
+
+fn carry_out_change(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    change: &Change,
+) -> Result<Answer, Refusal> {
+    match change {
+        Change::Step {
+            group,
+            host,
+            instance,
+            request,
+            origin,
+        } => {
+            let trust = origin.as_ref().map(|&StepOrigin { trust, .. }| trust);
+            let step = Step {
+                group,
+                host,
+                daemon: *instance,
+                request,
+                trust,
+            };
+            return steps::take_step(state, evidence, &step);
+        }
+        Change::Drain {
+            host,
+            cause,
+            reason,
+            seen,
+            services,
+        } => {
+            let is_trusted = services.is_some() || *cause == Cause::Operator;
+            let drain = drains::Drain {
+                host,
+                cause: *cause,
+                reason: reason.as_deref(),
+                seen: *seen,
+                is_trusted,
+                is_forced: false,
+            };
+            return drains::set_drain(state, evidence, &drain);
+        }
+        Change::Reboot(request) => return drains::request_reboot(state, evidence, request),
+        Change::Resume { group, seen } => operator::resume(state, group, *seen)?,
+        Change::Release { group, host, seen } => {
+            state.participant(host, group).ok_or(Refusal::Unknown)?;
+            operator::release(state, host, Some(group), *seen);
+        }
+        Change::ReleaseHost { host, seen } => operator::release(state, host, None, *seen),
+        Change::Forget(host) => operator::forget(state, host),
+        Change::Probe(group) => {
+            let revision = state.next_revision();
+            state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
+        }
+        // Ignore what a leader proposes at cluster version 5, because the coordinator observes these events itself.
+        Change::Return { .. } | Change::NoteServices { .. } => {}
+    }
+    Ok(Answer::accepted())
+}

@@ -1,0 +1,149 @@
+//! The inputs of a decision other than the records: the time, the announcements, and the reports of the hosts.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::fleet::rollout::state::FollowerName;
+
+/// The time without a report after which a host is silent.
+pub(super) const SILENCE: Duration = Duration::from_secs(10);
+
+/// The fleet as the leader sees it at one moment. All keys are in the form of `to_service_keys`.
+pub(crate) struct Observations<'a> {
+    /// The time on the leader's monotonic clock, from any origin.
+    pub(crate) now: Duration,
+    /// The time in seconds since 1970.
+    pub(crate) unix_time: u64,
+    /// The last report of each host, if the host may influence decisions.
+    pub(crate) hosts: &'a BTreeMap<String, ObservedHost>,
+    /// A function that lists the keys with a TTL or a lease below a directory, which is given with its final slash.
+    pub(crate) list_announcements: &'a dyn Fn(&str) -> Vec<Announcement>,
+    /// A function that returns a reporting follower of a key that cannot apply changes.
+    pub(crate) find_failing_follower: &'a dyn Fn(&str) -> Option<FollowerName>,
+    /// A function that returns whether a host holds the reboot lock.
+    pub(crate) holds_reboot_lock: &'a dyn Fn(&str) -> bool,
+}
+
+/// A key with a TTL or a lease.
+#[derive(Clone, Debug)]
+pub(crate) struct Announcement {
+    pub(crate) key: String,
+    /// The deadline of the key, in any unit. A change shows that the key was renewed.
+    pub(crate) deadline: u64,
+}
+
+/// The last report of a host.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ObservedHost {
+    /// The time since the host last confirmed this report.
+    pub(crate) age: Duration,
+    /// The announcers, one for each key.
+    pub(crate) services: Vec<ObservedService>,
+}
+
+/// An announcer in a report.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ObservedService {
+    pub(crate) key: String,
+    pub(crate) state: AnnouncerState,
+    /// The systemd unit that it is bound to.
+    pub(crate) unit: Option<String>,
+    /// The longest time between the ends of two checks. It is zero without a check, and none for an announcer of an
+    /// earlier release, which does not tell.
+    pub(crate) check_period: Option<Duration>,
+    /// Its setting `redundant`.
+    pub(crate) declared_redundant: Option<bool>,
+    pub(crate) is_ephemeral: bool,
+}
+
+/// The state that an announcer reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum AnnouncerState {
+    #[default]
+    Announced,
+    /// It has written its key, and waits for the stop delay or for followers.
+    Settling,
+    /// It keeps its key, but its last check has failed.
+    Suspect,
+    /// It cannot reach the cluster, or has not yet repeated its status to a daemon that restarted.
+    Disconnected,
+    /// Its check passes, but a drain or a turn keeps it from announcing.
+    Withdrawn,
+    /// Its check fails or has not passed yet, or it has ended without a deliberate stop.
+    Down,
+    /// systemd has confirmed that its stop was requested, and is not part of a restart or a shutdown.
+    Stopped,
+    /// It has stopped because its host shuts down.
+    ShutDown,
+}
+
+impl ObservedHost {
+    pub(super) fn is_silent(&self) -> bool {
+        self.age >= SILENCE
+    }
+
+    pub(super) fn service(&self, key: &str) -> Option<&ObservedService> {
+        self.services.iter().find(|service| service.key == key)
+    }
+}
+
+impl AnnouncerState {
+    /// Returns whether the announcer takes its key to exist.
+    pub(super) fn claims_key(self) -> bool {
+        matches!(self, Self::Announced | Self::Settling | Self::Suspect)
+    }
+}
+
+/// The deadline of each announced key in a directory.
+type Listing = Rc<BTreeMap<String, u64>>;
+
+/// The observations of one decision. It reads each directory of announcements only once.
+pub(super) struct Evidence<'a> {
+    pub(super) observed: &'a Observations<'a>,
+    /// Whether the leader has the reports that it needs for granting a turn or a reboot.
+    pub(super) has_fresh_reports: bool,
+    listings: RefCell<BTreeMap<String, Listing>>,
+}
+
+impl<'a> Evidence<'a> {
+    pub(super) fn new(observed: &'a Observations<'a>, has_fresh_reports: bool) -> Self {
+        Self {
+            observed,
+            has_fresh_reports,
+            listings: RefCell::default(),
+        }
+    }
+
+    pub(super) fn listing(&self, directory: &str) -> Listing {
+        if let Some(listing) = self.listings.borrow().get(directory) {
+            return Rc::clone(listing);
+        }
+
+        let announcements = (self.observed.list_announcements)(directory).into_iter();
+        let listing: Listing = Rc::new(
+            announcements
+                .map(|found| (found.key, found.deadline))
+                .collect(),
+        );
+        self.listings
+            .borrow_mut()
+            .insert(directory.to_owned(), Rc::clone(&listing));
+        listing
+    }
+
+    pub(super) fn list_keys(&self, directory: &str) -> Vec<String> {
+        self.listing(directory).keys().cloned().collect()
+    }
+
+    /// Returns the deadline of a key, or none if it is not announced.
+    pub(super) fn find_deadline(&self, key: &str) -> Option<u64> {
+        let directory = &key[..=key.rfind('/')?];
+        self.listing(directory).get(key).copied()
+    }
+
+    pub(super) fn is_announced(&self, key: &str) -> bool {
+        self.find_deadline(key).is_some()
+    }
+}

@@ -1,0 +1,125 @@
+//! The commands with which an operator ends a halt or a wait. `seen` is the revision that the operator has looked at: a
+//! command does not affect what happened later.
+
+use super::observations::Evidence;
+use super::queue::{Answer, Queue};
+use super::steps::unregister;
+use crate::fleet::rollout::state::{FleetState, Health, Participant, ParticipantState, Priority};
+use crate::fleet::rollout::{Group, Refusal};
+
+/// Ends the halt of a rollout, and lets the hosts that were set aside try again.
+pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
+    let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
+
+    if rollout
+        .active_halt()
+        .is_some_and(|halt| halt.revision <= seen)
+    {
+        rollout.end_halt();
+    }
+    rollout.update_participants(|participant| {
+        if participant.revision <= seen {
+            participant.allow_retry();
+        }
+    });
+    Ok(())
+}
+
+/// Lets the fleet continue without a host. It ends the host's turn in one rollout or in all, its absence and its queued
+/// reboot, and forgets its instances that are not announced.
+pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, seen: u64) {
+    let revision = state.next_revision();
+    state.update_hooks(host, only, |participant| {
+        if find_start_of_delay(participant).is_some_and(|start| start <= seen) {
+            participant.release();
+            participant.revision = revision;
+        }
+    });
+
+    let has_other_turn = state
+        .hooks_of(host)
+        .any(|(_, participant)| participant.has_turn());
+    state.update_host(host, |record| {
+        record.reboot = None;
+        if let Some(absence) = &mut record.absence {
+            if absence.revision > seen {
+                return;
+            }
+            absence.is_released = true;
+        }
+
+        for instance in record.instances.values_mut() {
+            if !instance.health.is_announced() && !has_other_turn {
+                instance.health = Health::Released;
+            }
+        }
+    });
+}
+
+/// Removes all records of a host. Its halts stay while their rollouts have other hosts.
+pub(super) fn forget(state: &mut FleetState, host: &str) {
+    let groups: Vec<Group> = state
+        .hooks_of(host)
+        .map(|(group, _)| group.clone())
+        .collect();
+    for group in groups {
+        unregister(state, &group, host);
+    }
+
+    if state.hosts.remove(host).is_some() {
+        state.drained = state.next_revision();
+    }
+}
+
+/// Exempts the change or the reboot that a host waits for from the rules on health. Halts and `at-once` still apply.
+pub(super) fn override_wait(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    host: &str,
+    only: Option<&Group>,
+) -> Result<Answer, Refusal> {
+    let warning =
+        Queue::new(state, &|directory| evidence.list_keys(directory)).find_harm(host, only);
+
+    let mut is_waiting = false;
+    state.update_hooks(host, only, |participant| {
+        let is_unable = matches!(participant.state, ParticipantState::Unable { .. });
+        if let Some(wanted) = participant
+            .wanted()
+            .or(is_unable.then_some(&participant.view))
+        {
+            participant.overridden = Some(wanted.clone());
+            is_waiting = true;
+        }
+    });
+    state.update_host(host, |record| {
+        if let (Some(reboot), None) = (&mut record.reboot, only) {
+            reboot.is_overridden = true;
+            is_waiting = true;
+        }
+    });
+
+    if !is_waiting {
+        return Err(Refusal::NotWaiting(host.to_owned()));
+    }
+    Ok(Answer {
+        blocker: warning,
+        ..Answer::accepted()
+    })
+}
+
+/// Returns the revision since which a participant may be delaying other hosts.
+fn find_start_of_delay(participant: &Participant) -> Option<u64> {
+    if let Some(turn) = participant.state.turn() {
+        return Some(turn.revision);
+    }
+
+    let delays_others = match participant.priority {
+        Priority::CatchingUp | Priority::Canary => true,
+        Priority::Normal | Priority::Skipped => {
+            participant.is_broken() || participant.request.is_some()
+        }
+        Priority::Released => false,
+    };
+    delays_others.then_some(participant.revision)
+}

@@ -1,0 +1,223 @@
+//! The answer to a request for a turn, a reboot or a drain, and what a grant means for the waiters that it passes.
+
+use std::collections::BTreeSet;
+
+use super::blocker::Blocker;
+use super::disruption::{Disruption, DisruptionKind, WaiterId};
+use super::{OVERTAKEN_MAX, Queue};
+use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::coordinator::observations::Evidence;
+use crate::fleet::rollout::state::{FleetState, Health, Participant, Priority, Ticket};
+use crate::fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
+
+/// The result of a request.
+pub(crate) struct Answer {
+    pub(crate) verdict: Verdict,
+    /// The cause of a wait, or a warning about an accepted request.
+    pub(crate) blocker: Option<ListedBlocker>,
+    /// The keys of the instances that take over the traffic of those which the request takes down.
+    pub(crate) substitutes: Vec<String>,
+}
+
+impl Answer {
+    pub(crate) fn accepted() -> Self {
+        Self {
+            verdict: Verdict::Accepted,
+            blocker: None,
+            substitutes: Vec::new(),
+        }
+    }
+
+    pub(crate) fn outdated() -> Self {
+        Self {
+            verdict: Verdict::Outdated,
+            ..Self::accepted()
+        }
+    }
+}
+
+/// Decides whether a waiter may begin. `is_overdue` tells that it has waited long enough for a host that goes first.
+pub(in crate::fleet::rollout::coordinator) fn admit(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    id: WaiterId<'_>,
+    is_overdue: bool,
+) -> Answer {
+    let before = state.clone();
+    let list_announced = |directory: &str| evidence.list_keys(directory);
+    let queue = Queue::new(&before, &list_announced);
+
+    let absent = match queue.verdicts.get(&id).and_then(Option::as_ref) {
+        None => None,
+        Some(Blocker::Obstacle(Obstacle::Precedence { host })) if is_overdue => Some(host.as_str()),
+        Some(blocker) => return queue.refuse(id, blocker),
+    };
+    if !evidence.has_fresh_reports {
+        return queue.refuse(id, &Blocker::NewLeader);
+    }
+
+    for ((host, group), is_ready) in queue.list_passed(id) {
+        update_ticket(state, host, group, |ticket| match absent {
+            // The waiter could have begun and has not, so it loses its place.
+            Some(_) if is_ready => None,
+            // Restart the count, because the host that it waits for may be dead.
+            Some(_) => Some(Ticket::new(ticket.number)),
+            None => Some(Ticket {
+                overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
+                ..ticket
+            }),
+        });
+    }
+    if let Some(absent) = absent {
+        skip_absent_host(state, &queue, id, absent);
+    }
+
+    let granted = queue.waiters.iter().find(|waiter| waiter.id() == id);
+    Answer {
+        substitutes: granted
+            .map(|waiter| queue.list_substitutes(&waiter.planned))
+            .unwrap_or_default(),
+        ..Answer::accepted()
+    }
+}
+
+/// Keeps each further waiter from waiting for the same absent host again.
+fn skip_absent_host(
+    state: &mut FleetState,
+    queue: &Queue<'_>,
+    granted: WaiterId<'_>,
+    absent: &str,
+) {
+    // Suspend the hooks behind it, which may be absent too. Those that are not ask again at once, and keep their places.
+    for (&(host, group), verdict) in &queue.verdicts {
+        let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
+        if is_behind && group.is_some() {
+            state.update_hooks(host, group, Participant::suspend_request);
+        }
+    }
+
+    if let (_, Some(group)) = granted
+        && let Some(participant) = state.participant_mut(absent, group)
+        && participant.priority != Priority::Released
+    {
+        participant.priority = Priority::Skipped;
+    }
+}
+
+/// Replaces the ticket of a waiter or, if `update` returns none, removes the waiter from the queue.
+fn update_ticket(
+    state: &mut FleetState,
+    host: &str,
+    group: Option<&Group>,
+    update: impl Fn(Ticket) -> Option<Ticket>,
+) {
+    if group.is_some() {
+        state.update_hooks(host, group, |participant| {
+            participant.request = participant.request.take().and_then(|mut request| {
+                request.ticket = update(request.ticket)?;
+                Some(request)
+            });
+        });
+    } else {
+        state.update_host(host, |record| {
+            record.reboot = record.reboot.take().and_then(|mut reboot| {
+                reboot.ticket = update(reboot.ticket)?;
+                Some(reboot)
+            });
+        });
+    }
+}
+
+impl<'a> Queue<'a> {
+    /// Decides an operator's drain. It waits for a peer that is on its way back, and for a failing follower. If it takes
+    /// the last instance down for another reason, it is accepted with a warning, because scripts expect it to succeed.
+    pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
+        let planned = Disruption::of_host(host, DisruptionKind::Drained);
+        let others: Vec<_> = self
+            .disruptions
+            .iter()
+            .filter(|other| other.is_trusted)
+            .copied()
+            .collect();
+        let mut answer = Answer {
+            substitutes: self.list_substitutes(&planned),
+            ..Answer::accepted()
+        };
+
+        let blocker = self
+            .safety
+            .check_followers(&planned)
+            .or_else(|| self.safety.check_instances(&planned, &others));
+        let Some(blocker) = blocker else {
+            return answer;
+        };
+        if self.state.is_silent(host) {
+            return answer;
+        }
+
+        let mut explanation = self.explain_blocker((host, None), &blocker);
+        let must_wait = if let Blocker::LastInstance { cause, health, .. } = &blocker {
+            let is_on_its_way = matches!(
+                cause,
+                Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
+            ) || *health == Health::Settling;
+            is_on_its_way && !explanation.is_stuck
+        } else {
+            true
+        };
+
+        explanation.command = None;
+        if must_wait && !is_forced {
+            answer.verdict = Verdict::Wait(blocker.to_obstacle(host));
+            explanation.command = Some(format_host_command("drain --force", host));
+        }
+        answer.blocker = Some(explanation);
+        answer
+    }
+
+    fn refuse(&self, id: WaiterId<'_>, blocker: &Blocker) -> Answer {
+        let (host, _) = id;
+        Answer {
+            verdict: Verdict::Wait(blocker.to_obstacle(host)),
+            blocker: Some(self.explain_blocker(id, blocker)),
+            substitutes: Vec::new(),
+        }
+    }
+
+    fn list_substitutes(&self, planned: &Disruption<'a>) -> Vec<String> {
+        self.safety
+            .list_at_risk(planned)
+            .filter_map(|(key, _)| self.safety.find_substitute(planned, key, &self.disruptions))
+            .collect()
+    }
+
+    /// Lists the earlier waiters that one passes if it begins, each with whether it could begin too. Of the blocked waiters
+    /// of a rollout, only the first counts.
+    fn list_passed(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
+        let Some(granted) = self
+            .waiters
+            .iter()
+            .find(|waiter| waiter.id() == id && waiter.needs_capacity())
+        else {
+            return Vec::new();
+        };
+
+        let mut passed = Vec::new();
+        let mut groups = BTreeSet::new();
+        let earlier = self.waiters.iter().take_while(|waiter| waiter.id() != id);
+        for rival in earlier.filter(|rival| self.competes(granted, rival)) {
+            let is_first_of_rollout = rival
+                .planned
+                .group()
+                .is_none_or(|group| groups.insert(group));
+            match self.verdicts.get(&rival.id()).and_then(Option::as_ref) {
+                None => passed.push((rival.id(), true)),
+                Some(blocker) if is_first_of_rollout && self.is_transient(blocker) => {
+                    passed.push((rival.id(), false))
+                }
+                Some(_) => {}
+            }
+        }
+        passed
+    }
+}

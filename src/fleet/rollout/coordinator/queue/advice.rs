@@ -1,0 +1,155 @@
+//! Explains a wait: whether it ends by itself, which command ends it otherwise, and what that command would take down.
+
+use super::Queue;
+use super::blocker::Blocker;
+use super::disruption::{DisruptionKind, Rank, WaiterId};
+use crate::fleet::rollout::advice::{format_command, format_override, format_resume};
+use crate::fleet::rollout::state::{Health, Watch};
+use crate::fleet::rollout::{Cause, Group, ListedBlocker, Obstacle};
+
+impl Queue<'_> {
+    /// Returns the cause of a hook's wait or, without a group, of a reboot's.
+    pub(crate) fn explain(&self, host: &str, group: Option<&Group>) -> Option<ListedBlocker> {
+        let blocker = self.verdicts.get(&(host, group))?.as_ref()?;
+        Some(self.explain_blocker((host, group), blocker))
+    }
+
+    /// Returns the harm that a host's waiting hooks or its reboot would do if they began now.
+    pub(crate) fn find_harm(&self, host: &str, only: Option<&Group>) -> Option<ListedBlocker> {
+        let mut waiters = self.waiters.iter().filter(|waiter| {
+            waiter.planned.host == host && (only.is_none() || waiter.planned.group() == only)
+        });
+
+        waiters.find_map(|waiter| {
+            let blocker = self
+                .safety
+                .check_instances(&waiter.planned, &self.disruptions)
+                .or_else(|| self.safety.check_followers(&waiter.planned))
+                .or_else(|| self.verdicts.get(&waiter.id())?.clone())?;
+            Some(self.explain_blocker(waiter.id(), &blocker))
+                .filter(|explanation| explanation.consequence.is_some())
+        })
+    }
+
+    pub(super) fn explain_blocker(
+        &self,
+        (host, group): WaiterId<'_>,
+        blocker: &Blocker,
+    ) -> ListedBlocker {
+        let is_stuck = self.is_stuck(blocker, group);
+        let needs_free_turn = matches!(
+            blocker,
+            Blocker::Obstacle(Obstacle::Busy { .. }) | Blocker::Canary { .. }
+        );
+        let waits_for_return =
+            needs_free_turn || matches!(blocker, Blocker::Obstacle(Obstacle::Out { .. }));
+
+        // Advise a release only for a silent host. Releasing one that is still at work would take two hosts out.
+        let command = match blocker.host() {
+            Some(awaited) if waits_for_return && self.state.is_silent(awaited) => {
+                Some(format_command("rollout release", &[awaited], &[]))
+            }
+            Some(awaited) if needs_free_turn && is_stuck => {
+                Some(format_command("host drain", &[awaited], &[]))
+            }
+            _ if matches!(blocker, Blocker::SetAside(_)) => group.map(format_resume),
+            _ if is_stuck && describe_consequence(blocker).is_some() => {
+                Some(format_override(host, group))
+            }
+            Some(_) | None => None,
+        };
+
+        ListedBlocker {
+            kind: blocker.kind().to_owned(),
+            reason: blocker.to_string(),
+            is_stuck,
+            command,
+            consequence: describe_consequence(blocker),
+        }
+    }
+
+    /// Returns whether no pending turn or reboot can end a wait. A halt and a failed host are reported as such instead.
+    fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
+        match blocker {
+            Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
+            Blocker::LastInstance {
+                host,
+                health,
+                cause,
+                ..
+            } => {
+                let ends_soon =
+                    cause.is_none() && (health.is_announced() || *health == Health::Stopped);
+                !ends_soon && !self.is_progressing(host)
+            }
+            Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
+            | Blocker::Canary { host } => !self.is_progressing(host),
+            Blocker::LostService { host, .. } => {
+                let updated = group.and_then(|group| self.state.participant(host, group));
+                updated.is_some_and(|updated| {
+                    matches!(
+                        updated.watch,
+                        Some(Watch::Lost {
+                            is_shared: true,
+                            ..
+                        })
+                    )
+                })
+            }
+            Blocker::Obstacle(_)
+            | Blocker::UnknownRedundancy { .. }
+            | Blocker::SetAside(_)
+            | Blocker::NewLeader => false,
+        }
+    }
+
+    /// Returns whether a host is in a turn or a reboot, or is about to begin one that may repair it.
+    fn is_progressing(&self, host: &str) -> bool {
+        let is_silent = self.state.is_silent(host);
+        let is_at_work =
+            self.disruptions
+                .iter()
+                .filter(|own| own.host == host)
+                .any(|own| match own.kind {
+                    DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot) => true,
+                    DisruptionKind::RunningTurn
+                    | DisruptionKind::PausedTurn
+                    | DisruptionKind::Returning(Cause::Operator) => !is_silent,
+                    DisruptionKind::Broken | DisruptionKind::Drained => false,
+                });
+
+        let is_next = self.waiters.iter().any(|waiter| {
+            let may_begin = self.verdicts.get(&waiter.id()).is_some_and(Option::is_none);
+            waiter.planned.host == host && waiter.rank != Rank::Last && may_begin
+        });
+        let is_returning = self
+            .state
+            .hooks_of(host)
+            .any(|(_, participant)| participant.watch == Some(Watch::Returning));
+        is_at_work || is_next || is_returning
+    }
+}
+
+/// Returns the harm of ignoring a blocker, if an override can ignore it.
+fn describe_consequence(blocker: &Blocker) -> Option<String> {
+    match blocker {
+        Blocker::LastInstance { service, .. } => {
+            Some(format!("takes down the last healthy instance of {service}"))
+        }
+        Blocker::FailingFollower { follower, key } => Some(format!(
+            "fails the requests that {} sends to /{key}",
+            follower.host
+        )),
+        Blocker::LostService { host, .. } => {
+            Some(format!("spreads a change that may have broken {host}"))
+        }
+        Blocker::Obstacle(Obstacle::Out { host, .. }) => {
+            Some(format!("takes another host out while {host} may be down"))
+        }
+        Blocker::Obstacle(_)
+        | Blocker::UnknownRedundancy { .. }
+        | Blocker::Canary { .. }
+        | Blocker::SetAside(_)
+        | Blocker::NewLeader => None,
+    }
+}

@@ -1,0 +1,185 @@
+//! The reasons why a turn, a reboot or a drain must wait.
+
+use std::fmt;
+
+use crate::fleet::rollout::state::{FollowerName, Health, SetAside};
+use crate::fleet::rollout::{Obstacle, OutCause};
+
+/// The reason for a wait.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Blocker {
+    /// A reason that earlier releases have too, such as a halt or another host's turn.
+    Obstacle(Obstacle),
+    /// The waiter has the last healthy instance of a service. `host` has another instance, and `cause` tells whether the
+    /// cluster has taken that one out.
+    LastInstance {
+        service: String,
+        host: String,
+        health: Health,
+        cause: Option<OutCause>,
+    },
+    /// It is not yet known whether a service is redundant, or is a role that has just moved.
+    UnknownRedundancy {
+        service: String,
+    },
+    /// The change is untried, and this host is trying one.
+    Canary {
+        host: String,
+    },
+    /// An updated host has lost a service, or may have.
+    LostService {
+        host: String,
+        key: String,
+        health: Health,
+    },
+    FailingFollower {
+        follower: FollowerName,
+        key: String,
+    },
+    /// The waiter has failed with this change, and the rollout continues without it.
+    SetAside(SetAside),
+    /// The leader is new, and waits for the reports of the hosts.
+    NewLeader,
+}
+
+impl Blocker {
+    /// Returns the host that is waited for.
+    pub(super) fn host(&self) -> Option<&str> {
+        match self {
+            Self::Obstacle(obstacle) => obstacle.host(),
+            Self::LastInstance { host, .. }
+            | Self::Canary { host }
+            | Self::LostService { host, .. } => Some(host),
+            Self::FailingFollower { follower, .. } => Some(&follower.host),
+            Self::UnknownRedundancy { .. } | Self::SetAside(_) | Self::NewLeader => None,
+        }
+    }
+
+    /// Returns the stable name of its kind.
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Obstacle(Obstacle::Halted { .. }) => "halted",
+            Self::Obstacle(Obstacle::Busy { .. }) => "busy",
+            Self::Obstacle(Obstacle::Precedence { .. }) => "precedence",
+            Self::Obstacle(Obstacle::Recursive { .. }) => "recursive",
+            Self::Obstacle(Obstacle::Rebooting) => "rebooting",
+            Self::Obstacle(Obstacle::Out { .. }) => "out",
+            Self::Obstacle(Obstacle::Drained) => "drained",
+            Self::Obstacle(Obstacle::LastInstance { .. }) | Self::LastInstance { .. } => {
+                "last-instance"
+            }
+            Self::UnknownRedundancy { .. } => "unknown-redundancy",
+            Self::Canary { .. } => "canary",
+            Self::LostService { .. } => "lost-service",
+            Self::FailingFollower { .. } => "failing-follower",
+            Self::SetAside(_) => "set-aside",
+            Self::NewLeader => "new-leader",
+        }
+    }
+
+    /// Returns the nearest reason that the programs of 0.3.0 can parse, for a waiter on this host.
+    pub(super) fn to_obstacle(&self, waiter: &str) -> Obstacle {
+        if let Self::Obstacle(obstacle) = self {
+            obstacle.clone()
+        } else if let Self::LastInstance {
+            service,
+            host,
+            cause: Some(cause),
+            ..
+        } = self
+        {
+            Obstacle::LastInstance {
+                service: service.clone(),
+                host: host.clone(),
+                cause: cause.clone(),
+            }
+        } else {
+            Obstacle::Busy {
+                host: self.host().unwrap_or(waiter).to_owned(),
+                namesake: false,
+            }
+        }
+    }
+}
+
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Obstacle(obstacle) => obstacle.fmt(f),
+            Self::LastInstance {
+                host,
+                cause: Some(_),
+                ..
+            } => self.to_obstacle(host).fmt(f),
+            Self::LastInstance {
+                service,
+                host,
+                health,
+                cause: None,
+            } => {
+                write!(
+                    f,
+                    "{}, and no other instance of {service} is healthy",
+                    describe_health(host, "the instance", *health)
+                )
+            }
+            Self::UnknownRedundancy { service } => write!(
+                f,
+                "{service} has a new instance, and the next health checks show whether the service is redundant"
+            ),
+            Self::Canary { host } => write!(
+                f,
+                "{host} has the turn, and no host has passed this change yet"
+            ),
+            Self::LostService {
+                host,
+                key,
+                health: Health::Failed,
+            } => write!(f, "{host} has lost /{key} since it applied the change"),
+            Self::LostService { host, key, health } => write!(
+                f,
+                "{} after the change",
+                describe_health(host, &format!("/{key}"), *health)
+            ),
+            Self::FailingFollower { follower, key } => write!(
+                f,
+                "the hook {} on {} is failing, and would keep sending traffic to /{key}",
+                follower.hook, follower.host
+            ),
+            Self::SetAside(cause) => write!(
+                f,
+                "this host is set aside, because {}",
+                describe_set_aside(*cause)
+            ),
+            Self::NewLeader => {
+                f.write_str("the leader is new, and waits for the reports of the hosts")
+            }
+        }
+    }
+}
+
+/// Returns a sentence about an instance that is not healthy.
+pub(crate) fn describe_health(host: &str, instance: &str, health: Health) -> String {
+    let state = match health {
+        Health::Silent => return format!("{host} is silent"),
+        Health::Settling => "has not reached its followers yet",
+        Health::Suspect => "is not confirmed by its health check",
+        Health::Failed => "is down",
+        Health::Stopped => "was just stopped",
+        Health::Healthy
+        | Health::Disconnected
+        | Health::Withdrawn
+        | Health::TakenOver
+        | Health::Released => "is not announced",
+    };
+    format!("{instance} on {host} {state}")
+}
+
+/// Returns the reason why a host's failure does not halt the rollout.
+pub(crate) fn describe_set_aside(cause: SetAside) -> &'static str {
+    match cause {
+        SetAside::WasDown => "its service was down before the change",
+        SetAside::SharedFailure => "hosts without the change failed at the same time",
+        SetAside::KnownGood => "it failed with values that the fleet has run before",
+    }
+}

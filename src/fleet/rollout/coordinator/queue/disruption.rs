@@ -1,0 +1,318 @@
+//! The disruptions that the cluster has allowed, and the requests for further ones.
+
+use crate::fleet::rollout::coordinator::rules::Rule;
+use crate::fleet::rollout::state::{
+    Availability, FleetState, HostRecord, Participant, Priority, Rollout, ServiceInstance, Ticket,
+    Watch,
+};
+use crate::fleet::rollout::{Cause, Group, OutCause, Phase};
+
+/// A host with the rollout in which it waits. Without a rollout, it waits to reboot.
+pub(crate) type WaiterId<'a> = (&'a str, Option<&'a Group>);
+
+/// One host's hook in a rollout.
+#[derive(Clone, Copy)]
+pub(super) struct Hook<'a> {
+    pub(super) group: &'a Group,
+    pub(super) rollout: &'a Rollout,
+    pub(super) participant: &'a Participant,
+}
+
+/// A turn, a failed change, a drain or a reboot, each of which may keep a host's services down.
+#[derive(Clone, Copy)]
+pub(super) struct Disruption<'a> {
+    pub(super) host: &'a str,
+    pub(super) kind: DisruptionKind,
+    /// The hook that causes it. Drains and reboots have none.
+    pub(super) hook: Option<Hook<'a>>,
+    /// Whether the affected services were down before it began.
+    pub(super) was_down: bool,
+    /// Whether it counts outside its own rollout.
+    pub(super) is_trusted: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DisruptionKind {
+    /// A turn whose command or rollback runs.
+    RunningTurn,
+    /// A turn that was interrupted, or that a restore has assumed.
+    PausedTurn,
+    /// A change that has failed, and was not rolled back.
+    Broken,
+    Rebooting,
+    Drained,
+    /// A drain with this cause has ended, and the host's services are not back yet.
+    Returning(Cause),
+}
+
+/// A request for a turn or a reboot.
+pub(super) struct Waiter<'a> {
+    /// The disruption that it would cause.
+    pub(super) planned: Disruption<'a>,
+    pub(super) rank: Rank,
+    pub(super) ticket: Ticket,
+    pub(super) at_once: usize,
+    pub(super) is_overridden: bool,
+}
+
+/// The class by which waiters are ordered before their tickets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    /// The host's service is down, so the change can only help.
+    Down,
+    /// The host has rolled back, or catches up after a drain.
+    First,
+    Normal,
+    /// The host was released, or retries a change after it was set aside.
+    Last,
+}
+
+impl<'a> Disruption<'a> {
+    pub(super) fn of_host(host: &'a str, kind: DisruptionKind) -> Self {
+        Self {
+            host,
+            kind,
+            hook: None,
+            was_down: false,
+            is_trusted: true,
+        }
+    }
+
+    pub(super) fn group(&self) -> Option<&'a Group> {
+        self.hook.map(|hook| hook.group)
+    }
+
+    pub(super) fn is_in_rollout_of(&self, other: &Self) -> bool {
+        self.hook.is_some() && self.group() == other.group()
+    }
+
+    /// Returns whether it ends without a further grant.
+    pub(super) fn is_running(&self) -> bool {
+        matches!(
+            self.kind,
+            DisruptionKind::RunningTurn | DisruptionKind::Rebooting
+        )
+    }
+
+    pub(super) fn is_return(&self) -> bool {
+        matches!(self.kind, DisruptionKind::Returning(_))
+    }
+
+    pub(super) fn holds_turn(&self) -> bool {
+        self.kind == DisruptionKind::RunningTurn
+            || self.hook.is_some_and(|hook| hook.participant.has_turn())
+    }
+
+    pub(super) fn affects(&self, key: &str, instance: &ServiceInstance) -> bool {
+        self.hook
+            .is_none_or(|hook| hook.participant.hook.affects(key, instance))
+    }
+
+    /// Returns the names in its hook's `services`.
+    pub(super) fn named_services(&self) -> Option<&'a [String]> {
+        self.hook?.participant.hook.services.as_deref()
+    }
+
+    /// Returns the name that the protocol has for it.
+    pub(super) fn cause(&self) -> OutCause {
+        let hook = self
+            .group()
+            .map(|group| group.hook.clone())
+            .unwrap_or_default();
+        match self.kind {
+            DisruptionKind::RunningTurn | DisruptionKind::PausedTurn => OutCause::Turn { hook },
+            DisruptionKind::Broken => OutCause::Broken { hook },
+            DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot) => {
+                OutCause::Reboot
+            }
+            DisruptionKind::Returning(Cause::Operator) => OutCause::Resumed,
+            DisruptionKind::Drained => OutCause::Drained,
+        }
+    }
+}
+
+impl<'a> Waiter<'a> {
+    pub(super) fn id(&self) -> WaiterId<'a> {
+        (self.planned.host, self.planned.group())
+    }
+
+    /// Returns whether the host has no live service, so that it needs no turn.
+    pub(super) fn is_idle(&self) -> bool {
+        let request = self
+            .planned
+            .hook
+            .and_then(|hook| hook.participant.request.as_ref());
+        request.is_some_and(|request| request.is_idle)
+    }
+
+    pub(super) fn has_turn(&self) -> bool {
+        self.planned
+            .hook
+            .is_some_and(|hook| hook.participant.has_turn())
+    }
+
+    /// Returns whether it would add to the hosts that are out.
+    pub(super) fn needs_capacity(&self) -> bool {
+        !self.is_idle() && !self.has_turn()
+    }
+}
+
+/// Lists the present disruptions.
+pub(super) fn list_disruptions(state: &FleetState) -> Vec<Disruption<'_>> {
+    let mut disruptions = Vec::new();
+    for (group, rollout) in &state.rollouts {
+        for (host, participant) in &rollout.participants {
+            disruptions.extend(find_hook_disruption(
+                state,
+                host,
+                Hook {
+                    group,
+                    rollout,
+                    participant,
+                },
+            ));
+        }
+    }
+
+    disruptions.extend(
+        state
+            .hosts
+            .iter()
+            .filter_map(|(host, record)| find_absence(host, record)),
+    );
+    disruptions
+}
+
+/// Lists the requests for turns and reboots, in the order in which they are served.
+pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
+    let mut waiters = Vec::new();
+    for (group, rollout) in &state.rollouts {
+        let at_once = usize::try_from(rollout.at_once()).unwrap_or(usize::MAX);
+        for (host, participant) in &rollout.participants {
+            waiters.extend(find_hook_waiter(
+                state,
+                host,
+                Hook {
+                    group,
+                    rollout,
+                    participant,
+                },
+                at_once,
+            ));
+        }
+    }
+
+    for (host, record) in &state.hosts {
+        if let Some(reboot) = &record.reboot {
+            waiters.push(Waiter {
+                planned: Disruption {
+                    is_trusted: reboot.is_trusted && !record.drains.contains_key(&Cause::Operator),
+                    ..Disruption::of_host(host, DisruptionKind::Rebooting)
+                },
+                rank: Rank::Normal,
+                ticket: reboot.ticket,
+                at_once: 1,
+                is_overridden: reboot.is_overridden,
+            });
+        }
+    }
+
+    waiters.sort_by_key(|waiter| (waiter.rank, waiter.ticket.number));
+    waiters
+}
+
+/// Returns whether a host is down, or has lost a service since this rollout changed it.
+pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Participant) -> bool {
+    let has_lost_service = matches!(
+        participant.watch,
+        Some(Watch::Lost { .. } | Watch::Down { .. })
+    );
+    let is_down = state.availability(host, &participant.hook) == Availability::Down;
+    Rule::DownHostsFirst.applies() && (is_down || has_lost_service)
+}
+
+fn find_hook_disruption<'a>(
+    state: &FleetState,
+    host: &'a str,
+    hook: Hook<'a>,
+) -> Option<Disruption<'a>> {
+    let participant = hook.participant;
+    let has_served = || {
+        let is_first_victim =
+            participant.priority == Priority::Canary && state.instances_of(host).next().is_some();
+        !participant.hook.is_new || is_first_victim
+    };
+    let is_broken =
+        participant.is_broken() && participant.priority != Priority::Released && has_served();
+    if !(participant.has_turn() || is_broken) || state.has_drain(host, Cause::Operator) {
+        return None;
+    }
+
+    let kind = if participant.is_running() {
+        DisruptionKind::RunningTurn
+    } else if participant.state.phase() == Phase::Failed {
+        DisruptionKind::Broken
+    } else {
+        DisruptionKind::PausedTurn
+    };
+    Some(Disruption {
+        host,
+        kind,
+        hook: Some(hook),
+        was_down: participant
+            .state
+            .turn()
+            .is_some_and(|turn| turn.availability == Availability::Down),
+        is_trusted: participant.hook.trust.is_trusted(),
+    })
+}
+
+fn find_absence<'a>(host: &'a str, record: &HostRecord) -> Option<Disruption<'a>> {
+    let absence = record
+        .absence
+        .as_ref()
+        .filter(|absence| !absence.is_released)?;
+    let kind = if record.drains.contains_key(&Cause::Operator) {
+        DisruptionKind::Drained
+    } else if record.drains.contains_key(&Cause::Reboot) {
+        DisruptionKind::Rebooting
+    } else {
+        DisruptionKind::Returning(absence.cause)
+    };
+    Some(Disruption::of_host(host, kind))
+}
+
+fn find_hook_waiter<'a>(
+    state: &FleetState,
+    host: &'a str,
+    hook: Hook<'a>,
+    at_once: usize,
+) -> Option<Waiter<'a>> {
+    let participant = hook.participant;
+    let request = participant.request.as_ref()?;
+    let wanted = request.wanted.as_ref()?;
+
+    let is_retry = participant.set_aside().is_some() && participant.view.is_like(wanted);
+    let rank = match participant.priority {
+        Priority::Released => Rank::Last,
+        _ if is_retry => Rank::Last,
+        _ if needs_repair(state, host, participant) => Rank::Down,
+        Priority::CatchingUp | Priority::Canary => Rank::First,
+        Priority::Normal | Priority::Skipped => Rank::Normal,
+    };
+
+    let planned = Disruption {
+        host,
+        kind: DisruptionKind::RunningTurn,
+        hook: Some(hook),
+        was_down: state.availability(host, &participant.hook) == Availability::Down,
+        is_trusted: participant.hook.trust.is_trusted(),
+    };
+    Some(Waiter {
+        planned,
+        rank,
+        ticket: request.ticket,
+        at_once,
+        is_overridden: participant.is_overridden(wanted),
+    })
+}

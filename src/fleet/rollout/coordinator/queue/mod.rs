@@ -1,0 +1,301 @@
+//! The one queue of all turns and reboots: who may begin now, and why the others wait.
+//!
+//! `safety` decides whether a waiter may begin beside the present `disruption`s. This file adds the order. A waiter yields
+//! only to an earlier one that can begin now, or that waits for a host which comes back by itself, so waiters cannot form
+//! a cycle. `admission` updates the queue for a grant, and `advice` explains each `blocker`.
+
+mod admission;
+mod advice;
+mod blocker;
+mod disruption;
+mod safety;
+
+use std::collections::BTreeMap;
+
+pub(super) use self::admission::{Answer, admit};
+use self::blocker::Blocker;
+pub(super) use self::blocker::{describe_health, describe_set_aside};
+use self::disruption::{
+    Disruption, DisruptionKind, Hook, Rank, Waiter, WaiterId, list_disruptions, list_waiters,
+    needs_repair,
+};
+use self::safety::Safety;
+use crate::fleet::rollout::instances::ServicePattern;
+use crate::fleet::rollout::state::{Availability, FleetState, Participant, Priority};
+use crate::fleet::rollout::{
+    Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, TurnNews, TurnTerms,
+};
+
+/// The number of later waiters that may pass a blocked one. With none, a hook of the whole fleet would slow down all others.
+const OVERTAKEN_MAX: u8 = 8;
+
+/// The verdicts for all waiters at one moment.
+pub(crate) struct Queue<'a> {
+    pub(super) state: &'a FleetState,
+    safety: Safety<'a>,
+    disruptions: Vec<Disruption<'a>>,
+    waiters: Vec<Waiter<'a>>,
+    verdicts: BTreeMap<WaiterId<'a>, Option<Blocker>>,
+}
+
+/// The waiters that have been considered so far, as if each one that may begin had begun.
+struct Plan<'a, 'q> {
+    disruptions: Vec<Disruption<'a>>,
+    ready: Vec<&'q Waiter<'a>>,
+    /// The blocked waiters that have been passed too often.
+    starving: Vec<&'q Waiter<'a>>,
+}
+
+impl<'a> Queue<'a> {
+    pub(crate) fn new(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
+        let mut queue = Self {
+            state,
+            safety: Safety::new(state, list_announced),
+            disruptions: list_disruptions(state),
+            waiters: list_waiters(state),
+            verdicts: BTreeMap::new(),
+        };
+
+        let mut plan = Plan {
+            disruptions: queue.disruptions.clone(),
+            ready: Vec::new(),
+            starving: Vec::new(),
+        };
+        let verdicts = queue
+            .waiters
+            .iter()
+            .map(|waiter| (waiter.id(), queue.schedule(waiter, &mut plan)))
+            .collect();
+        queue.verdicts = verdicts;
+        queue
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiters.is_empty()
+    }
+
+    /// Returns the reason why a waiter may not begin, in the form that the programs of 0.3.0 can parse.
+    pub(crate) fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
+        Some(
+            self.verdicts
+                .get(&(host, group))?
+                .as_ref()?
+                .to_obstacle(host),
+        )
+    }
+
+    /// Returns the status of a hook or, without a group, of a reboot.
+    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
+        let rollout = group.and_then(|group| self.state.rollouts.get(group));
+        let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
+
+        TurnNews {
+            revision: self.state.revision,
+            probe: hook.map_or(0, |(rollout, _)| rollout.probe),
+            is_drained: self.state.has_drain(host, Cause::Operator),
+            is_behind: hook
+                .is_some_and(|(_, participant)| participant.priority == Priority::CatchingUp),
+            place: match self.verdicts.get(&(host, group)) {
+                None => QueuePlace::Absent,
+                Some(None) => QueuePlace::Ready,
+                Some(Some(blocker)) => QueuePlace::behind(&blocker.to_obstacle(host)),
+            },
+            skips_hold: hook.is_some_and(|(rollout, participant)| {
+                rollout.proven_files.contains(&participant.view.content)
+            }),
+            last_good: None,
+            terms: Some(self.find_terms(host, group).unwrap_or_default()),
+        }
+    }
+
+    /// Lists the hosts that are out, once for each cause.
+    pub(super) fn list_out(&self) -> impl Iterator<Item = (&'a str, OutCause)> {
+        self.disruptions
+            .iter()
+            .filter(|disruption| disruption.kind != DisruptionKind::Drained)
+            .map(|disruption| (disruption.host, disruption.cause()))
+    }
+
+    fn find_terms(&self, host: &str, group: Option<&Group>) -> Option<TurnTerms> {
+        let turn = self
+            .disruptions
+            .iter()
+            .find(|disruption| disruption.host == host && disruption.group() == group)?;
+        let participant = turn.hook?.participant;
+
+        let replaceable = self
+            .state
+            .affected_instances(host, &participant.hook)
+            .filter(|(key, _)| {
+                self.safety
+                    .find_substitute(turn, key, &self.disruptions)
+                    .is_some()
+            })
+            .map(|(key, _)| key.clone());
+        Some(TurnTerms {
+            replaceable: replaceable.collect(),
+            is_degraded: participant.state.turn()?.availability == Availability::Degraded,
+            is_overridden: participant.is_overridden(&participant.view),
+        })
+    }
+
+    /// Returns the reason why the next waiter may not begin, or adds it to the plan.
+    fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
+        // Keep no capacity free for a reboot that could not get the reboot lock anyway.
+        let is_reboot = |other: &Disruption<'_>| {
+            other.is_trusted
+                && matches!(
+                    other.kind,
+                    DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot)
+                )
+        };
+        let reserves_capacity =
+            waiter.planned.hook.is_some() || !plan.disruptions.iter().any(is_reboot);
+
+        let blocker = self
+            .safety
+            .check_permission(waiter)
+            .or_else(|| self.safety.check(waiter, &self.disruptions));
+        if let Some(blocker) = blocker {
+            if waiter.ticket.overtaken >= OVERTAKEN_MAX
+                && reserves_capacity
+                && self.is_transient(&blocker)
+            {
+                plan.starving.push(waiter);
+            }
+            return Some(blocker);
+        }
+        if !waiter.needs_capacity() {
+            return None;
+        }
+
+        let displaced_by = self.safety.check(waiter, &plan.disruptions);
+        plan.disruptions.push(waiter.planned);
+        let first = displaced_by
+            .as_ref()
+            .and_then(Blocker::host)
+            .or_else(|| self.find_precedence(waiter, plan));
+        if first.is_none() && reserves_capacity {
+            plan.ready.push(waiter);
+        } else {
+            plan.disruptions.pop();
+        }
+
+        first.map(|host| {
+            Blocker::Obstacle(Obstacle::Precedence {
+                host: host.to_owned(),
+            })
+        })
+    }
+
+    /// Returns a host that goes first, although there is capacity for the waiter. The plan includes the waiter.
+    fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
+        let mut in_other_rollouts = plan
+            .ready
+            .iter()
+            .filter(|earlier| earlier.planned.group() != waiter.planned.group());
+        if let Some(blocked) = in_other_rollouts
+            .find(|earlier| self.safety.check(earlier, &plan.disruptions).is_some())
+        {
+            return Some(blocked.planned.host);
+        }
+
+        // Do not delay a host that is out already, because the others may be waiting for its return.
+        let is_out = self.disruptions.iter().any(|own| {
+            own.host == waiter.planned.host
+                && (own.is_return() || own.kind == DisruptionKind::Broken)
+        });
+        if is_out || waiter.rank == Rank::Down {
+            return None;
+        }
+
+        let starving = plan
+            .starving
+            .iter()
+            .find(|earlier| self.competes(waiter, earlier));
+        starving
+            .map(|earlier| earlier.planned.host)
+            .or_else(|| self.find_expected_host(waiter))
+    }
+
+    /// Returns a host of the waiter's rollout that should go first, and has not asked for the change yet.
+    fn find_expected_host(&self, waiter: &Waiter<'a>) -> Option<&'a str> {
+        let Hook {
+            rollout,
+            participant,
+            ..
+        } = waiter.planned.hook?;
+        let wanted = participant.wanted()?;
+        if rollout.wants_fleet_values(participant) {
+            return None;
+        }
+
+        let goes_first = |host: &str, other: &Participant| {
+            let latest = other.wanted().unwrap_or(&other.view);
+            let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
+            match other.priority {
+                Priority::Canary if waiter.rank != Rank::First => {
+                    let is_halted = rollout
+                        .find_prohibition(host, other, Availability::Up)
+                        .is_some();
+                    !other.is_broken() && (other.request.is_none() || is_halted)
+                }
+                Priority::CatchingUp | Priority::Canary | Priority::Normal => {
+                    lacks_change && needs_repair(self.state, host, other)
+                }
+                Priority::Skipped | Priority::Released => false,
+            }
+        };
+        let can_ask = |host: &str, other: &Participant| {
+            !other.has_turn() && !self.state.is_drained(host) && !self.state.is_silent(host)
+        };
+
+        let (host, _) = rollout
+            .others(waiter.planned.host)
+            .find(|(host, other)| goes_first(host, other) && can_ask(host, other))?;
+        Some(host)
+    }
+
+    /// Returns whether a later waiter would take capacity that an earlier one needs.
+    fn competes(&self, later: &Waiter<'a>, earlier: &Waiter<'a>) -> bool {
+        let are_trusted = later.planned.is_trusted && earlier.planned.is_trusted;
+        if !are_trusted && !later.planned.is_in_rollout_of(&earlier.planned) {
+            return false;
+        }
+
+        let share_service = || {
+            self.safety
+                .list_at_risk(&later.planned)
+                .filter_map(|(key, _)| ServicePattern::of(key, later.planned.host))
+                .any(|service| {
+                    self.safety
+                        .list_at_risk(&earlier.planned)
+                        .any(|(key, _)| service.has_instance(key))
+                })
+        };
+        later.planned.host == earlier.planned.host
+            || self.safety.uses_capacity(&later.planned, earlier)
+            || self.safety.uses_capacity(&earlier.planned, later)
+            || share_service()
+    }
+
+    /// Returns whether a blocker from outside the waiter's rollout ends without a further grant.
+    fn is_transient(&self, blocker: &Blocker) -> bool {
+        let (Blocker::Obstacle(Obstacle::Out { host, .. })
+        | Blocker::LastInstance {
+            host,
+            cause: Some(_),
+            ..
+        }) = blocker
+        else {
+            return false;
+        };
+        self.disruptions
+            .iter()
+            .filter(|disruption| disruption.host == host)
+            .all(|disruption| {
+                disruption.is_running()
+                    || disruption.kind == DisruptionKind::Returning(Cause::Reboot)
+            })
+    }
+}

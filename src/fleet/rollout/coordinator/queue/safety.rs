@@ -1,0 +1,449 @@
+//! The conditions under which one waiter may begin, regardless of the order of the queue.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::blocker::Blocker;
+use super::disruption::{Disruption, DisruptionKind, Hook, Rank, Waiter};
+use crate::fleet::rollout::coordinator::redundancy::{Member, Services, group_by_service};
+use crate::fleet::rollout::coordinator::rules::Rule;
+use crate::fleet::rollout::coordinator::watch::find_doubt;
+use crate::fleet::rollout::instances::ServicePattern;
+use crate::fleet::rollout::state::{FleetState, Health, Redundancy, Rollout, ServiceInstance};
+use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
+
+/// The records and the announcements, with the indices that the checks share.
+pub(super) struct Safety<'a> {
+    pub(super) state: &'a FleetState,
+    list_announced: ListAnnounced<'a>,
+    /// The results of `list_announced`, by directory.
+    listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
+    services: OnceCell<Services<'a>>,
+    /// For each rollout, the lost service that pauses it.
+    losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
+}
+
+impl<'a> Safety<'a> {
+    pub(super) fn new(state: &'a FleetState, list_announced: ListAnnounced<'a>) -> Self {
+        Self {
+            state,
+            list_announced,
+            listings: RefCell::default(),
+            services: OnceCell::new(),
+            losses: RefCell::default(),
+        }
+    }
+
+    /// Returns the reason why a hook may not apply the values that it wants, however healthy the fleet is.
+    pub(super) fn check_permission(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
+        let host = waiter.planned.host;
+        let Hook {
+            rollout,
+            participant,
+            ..
+        } = waiter.planned.hook?;
+
+        if self.state.has_drain(host, Cause::Operator) {
+            return Some(Blocker::Obstacle(Obstacle::Drained));
+        }
+        if let Some(obstacle) = rollout.find_prohibition(
+            host,
+            participant,
+            self.state.availability(host, &participant.hook),
+        ) {
+            return Some(Blocker::Obstacle(obstacle));
+        }
+        if self.state.has_drain(host, Cause::Reboot) && !waiter.is_idle() {
+            return Some(Blocker::Obstacle(Obstacle::Rebooting));
+        }
+
+        // Let a host that has replaced nothing, or has nothing to go back to, retry at its own pace.
+        let failure = participant.state.failure()?;
+        let request = participant.request.as_ref()?;
+        let may_retry =
+            failure.may_retry || request.is_retry || participant.state.phase() == Phase::Rejected;
+        if may_retry || !participant.view.is_like(request.wanted.as_ref()?) {
+            return None;
+        }
+        failure.set_aside.map(Blocker::SetAside)
+    }
+
+    /// Returns the reason why a waiter may not begin beside these disruptions.
+    pub(super) fn check(
+        &self,
+        waiter: &Waiter<'a>,
+        disruptions: &[Disruption<'a>],
+    ) -> Option<Blocker> {
+        let planned = &waiter.planned;
+        if waiter.is_idle() || self.state.has_drain(planned.host, Cause::Operator) {
+            return None;
+        }
+
+        let (own, others): (Vec<Disruption<'a>>, Vec<Disruption<'a>>) = disruptions
+            .iter()
+            .filter(|other| other.is_trusted || other.is_in_rollout_of(planned))
+            .partition(|other| other.host == planned.host);
+        if let Some(running) = own
+            .iter()
+            .find(|other| other.is_running() && other.group() != planned.group())
+        {
+            return Some(to_blocker(running));
+        }
+
+        let blocker =
+            check_turns(waiter, &others).or_else(|| self.check_capacity(waiter, &own, &others));
+        if blocker.is_some() || waiter.is_overridden {
+            return blocker;
+        }
+
+        self.check_updated_hosts(waiter)
+            .or_else(|| self.check_instances(planned, &others))
+            .or_else(|| self.check_followers(planned))
+            .or_else(|| self.check_redundancy(waiter))
+    }
+
+    /// Returns a host whose reboot, return or other hook uses up the waiter's `at-once`.
+    fn check_capacity(
+        &self,
+        waiter: &Waiter<'a>,
+        own: &[Disruption<'a>],
+        others: &[Disruption<'a>],
+    ) -> Option<Blocker> {
+        let request = waiter
+            .planned
+            .hook
+            .and_then(|hook| hook.participant.request.as_ref());
+        let is_out_already = waiter.planned.was_down
+            || request.is_some_and(|request| request.is_unfinished)
+            || own.iter().any(|other| {
+                other.kind == DisruptionKind::Broken && self.uses_capacity(other, waiter)
+            });
+        if is_out_already || !waiter.needs_capacity() {
+            return None;
+        }
+
+        // Hosts that return together must not wait for each other.
+        let is_returning = own.iter().any(Disruption::is_return);
+        let mut hosts = BTreeSet::new();
+        others
+            .iter()
+            .filter(|other| {
+                !(is_returning && other.is_return()) && self.uses_capacity(other, waiter)
+            })
+            .filter(|other| hosts.insert(other.host))
+            .nth(waiter.at_once.saturating_sub(1))
+            .map(to_blocker)
+    }
+
+    /// Returns whether a disruption counts towards a waiter's `at-once`.
+    pub(super) fn uses_capacity(&self, disruption: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
+        let is_same_rollout = disruption.is_in_rollout_of(&waiter.planned);
+        let is_exempt = match disruption.kind {
+            DisruptionKind::Drained => true,
+            DisruptionKind::Broken => {
+                waiter.is_overridden || !self.may_hide_outage(disruption, waiter)
+            }
+            DisruptionKind::RunningTurn => disruption.was_down && !is_same_rollout,
+            DisruptionKind::PausedTurn | DisruptionKind::Returning(_) => waiter.is_overridden,
+            DisruptionKind::Rebooting => false,
+        };
+        if is_exempt {
+            return false;
+        }
+
+        if let Some(hook) = waiter.planned.hook {
+            return hook.rollout.participants.contains_key(disruption.host);
+        }
+
+        // A reboot waits for the turns of the hosts that it shares a rollout with. The reboot lock limits other reboots.
+        let has_both = |rollout: &Rollout| {
+            [disruption.host, waiter.planned.host]
+                .into_iter()
+                .all(|host| {
+                    rollout
+                        .participants
+                        .get(host)
+                        .is_some_and(|participant| participant.hook.trust.is_trusted())
+                })
+        };
+        disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
+    }
+
+    /// Returns whether a failed hook may have broken a service of the waiter, without any announcement to show that.
+    fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
+        if broken.is_in_rollout_of(&waiter.planned) {
+            return broken
+                .hook
+                .is_some_and(|hook| hook.participant.set_aside().is_none());
+        }
+
+        let is_unrelated = match (broken.named_services(), waiter.planned.named_services()) {
+            (Some([]), _) | (_, Some([])) => true,
+            (Some(failed), Some(wanted)) => !failed.iter().any(|name| wanted.contains(name)),
+            (None, _) | (_, None) => false,
+        };
+        let is_observed = self
+            .state
+            .instances_of(broken.host)
+            .any(|(key, instance)| waiter.planned.affects(key, instance));
+        !is_unrelated && !is_observed
+    }
+
+    /// Returns an updated host that has lost a service, unless the waiter's turn may repair one.
+    fn check_updated_hosts(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
+        let Hook {
+            group,
+            rollout,
+            participant,
+        } = waiter.planned.hook?;
+        if waiter.rank == Rank::Down || waiter.planned.was_down || waiter.has_turn() {
+            return None;
+        }
+
+        let find_loss = || {
+            rollout.participants.iter().find_map(|(host, updated)| {
+                let (key, health) = find_doubt(self.state, host, updated)?;
+                Some(Blocker::LostService {
+                    host: host.clone(),
+                    key: key.to_owned(),
+                    health,
+                })
+            })
+        };
+        let loss = self
+            .losses
+            .borrow_mut()
+            .entry(group)
+            .or_insert_with(find_loss)
+            .clone()?;
+
+        // Do not delay an undo because of the values that it undoes.
+        let wanted = participant.wanted()?;
+        let is_undo = rollout.is_known_good(wanted)
+            && !rollout
+                .participants
+                .get(loss.host()?)?
+                .has_passed_with(wanted);
+        (!is_undo).then_some(loss)
+    }
+
+    /// Returns a service whose last healthy instance a disruption would take down.
+    pub(super) fn check_instances(
+        &self,
+        planned: &Disruption<'a>,
+        others: &[Disruption<'a>],
+    ) -> Option<Blocker> {
+        if !Rule::LastInstance.applies() {
+            return None;
+        }
+
+        self.list_at_risk(planned).find_map(|(key, instance)| {
+            let service = ServicePattern::of(key, planned.host)?;
+            if instance.declared_redundant == Some(false)
+                || self.find_substitute(planned, key, others).is_some()
+            {
+                return None;
+            }
+
+            // Name the peer that is likely to be back first.
+            let peers = self
+                .list_peers(planned, service)
+                .filter(|peer| peer.instance.health.is_remembered());
+            let peers = peers.filter(|peer| {
+                peer.key != key
+                    || !peer.instance.health.is_passing()
+                    || others.iter().any(|other| other.host == peer.host)
+            });
+            let (peer, disruption) = peers
+                .map(|peer| {
+                    (
+                        peer,
+                        others.iter().rfind(|other| {
+                            takes_out(other, &peer, planned)
+                                || other.host == peer.host && other.is_return()
+                        }),
+                    )
+                })
+                .max_by_key(|(peer, disruption)| {
+                    let is_temporary =
+                        disruption.is_some_and(|other| other.is_running() || other.is_return());
+                    (
+                        is_temporary,
+                        peer.instance.health.is_announced(),
+                        peer.instance.health != Health::Silent,
+                    )
+                })?;
+
+            Some(Blocker::LastInstance {
+                service: service.name(),
+                host: peer.host.to_owned(),
+                health: peer.instance.health,
+                cause: disruption.map(Disruption::cause),
+            })
+        })
+    }
+
+    /// Returns a follower that would not notice the withdrawal of a healthy instance.
+    pub(super) fn check_followers(&self, planned: &Disruption<'a>) -> Option<Blocker> {
+        if !Rule::FollowersConfirm.applies() {
+            return None;
+        }
+
+        self.list_at_risk(planned).find_map(|(key, instance)| {
+            Some(Blocker::FailingFollower {
+                follower: instance.failing_follower.clone()?,
+                key: key.clone(),
+            })
+        })
+    }
+
+    /// Returns a service whose redundancy the next checks will decide. A turn could not tell its loss from a takeover.
+    fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
+        let planned = &waiter.planned;
+        let is_undecided = |instance: &ServiceInstance| {
+            instance.has_check && instance.redundancy == Redundancy::Overlapping
+        };
+
+        self.list_at_risk(planned).find_map(|(key, instance)| {
+            let service = ServicePattern::of(key, planned.host)?;
+            let awaits_peer = instance.redundancy == Redundancy::Checked
+                && self
+                    .list_peers(planned, service)
+                    .any(|peer| is_undecided(peer.instance));
+            (is_undecided(instance) || awaits_peer).then(|| Blocker::UnknownRedundancy {
+                service: service.name(),
+            })
+        })
+    }
+
+    /// Lists the working instances that a disruption would take down.
+    pub(super) fn list_at_risk(
+        &self,
+        planned: &Disruption<'a>,
+    ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> {
+        // Do not protect what the host's own turn or drain has withdrawn, because only finishing that brings it back.
+        let is_out = self.state.is_drained(planned.host)
+            || planned
+                .hook
+                .is_some_and(|hook| hook.participant.has_turn() || hook.participant.is_broken());
+
+        self.state
+            .instances_of(planned.host)
+            .filter(move |(key, instance)| {
+                let is_withdrawn = is_out && instance.health == Health::Withdrawn;
+                instance.health.may_be_working() && !is_withdrawn && planned.affects(key, instance)
+            })
+    }
+
+    /// Returns the key of a healthy instance that can take the traffic of one that a disruption takes down.
+    pub(super) fn find_substitute(
+        &self,
+        planned: &Disruption<'a>,
+        key: &'a str,
+        others: &[Disruption<'a>],
+    ) -> Option<String> {
+        let service = ServicePattern::of(key, planned.host)?;
+        let is_usable = |peer: Member<'a>| {
+            peer.instance.health == Health::Healthy
+                && peer.instance.declared_redundant != Some(false)
+                && !self.state.is_drained(peer.host)
+                && !others.iter().any(|other| takes_out(other, &peer, planned))
+        };
+
+        // Accept a key that no known host owns, because another program may announce instances too.
+        let is_substitute = |other: &&String| {
+            let goes_down_too = self
+                .state
+                .instance(planned.host, other)
+                .is_some_and(|own| planned.affects(other, own) || own.health != Health::Healthy);
+            service.has_instance(other)
+                && !goes_down_too
+                && self
+                    .list_peers(planned, service)
+                    .filter(|peer| peer.key == *other)
+                    .all(is_usable)
+        };
+
+        let mut listings = self.listings.borrow_mut();
+        let announced = listings
+            .entry(service.directory)
+            .or_insert_with(|| (self.list_announced)(service.directory));
+        announced.iter().find(is_substitute).cloned()
+    }
+
+    /// Lists the instances of a service on other hosts, as far as they may delay this disruption.
+    fn list_peers(
+        &self,
+        planned: &Disruption<'a>,
+        service: ServicePattern<'a>,
+    ) -> impl Iterator<Item = Member<'a>> {
+        let members = self
+            .services
+            .get_or_init(|| group_by_service(self.state))
+            .get(&service);
+
+        members.into_iter().flatten().copied().filter(|peer| {
+            let is_in_rollout = || {
+                planned
+                    .hook
+                    .is_some_and(|hook| hook.rollout.participants.contains_key(peer.host))
+            };
+            peer.host != planned.host && (!peer.instance.is_unproven || is_in_rollout())
+        })
+    }
+}
+
+/// Returns a holder of the waiter's rollout, if all turns are taken or the change is untried.
+fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blocker> {
+    let planned = &waiter.planned;
+    let Hook {
+        rollout,
+        participant,
+        ..
+    } = planned.hook?;
+    if waiter.has_turn() {
+        return None;
+    }
+
+    // A host that is down waits only for turns that run, because the other holders may be waiting for its recovery.
+    let mut holders = others
+        .iter()
+        .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())
+        .filter(|other| other.is_running() || !planned.was_down);
+    if let Some(last) = holders.clone().nth(waiter.at_once.saturating_sub(1)) {
+        return Some(Blocker::Obstacle(Obstacle::Busy {
+            host: last.host.to_owned(),
+            namesake: false,
+        }));
+    }
+
+    if planned.was_down
+        || rollout.has_tried(participant, participant.wanted()?)
+        || !Rule::SingleCanary.applies()
+    {
+        return None;
+    }
+    let canary = holders.find(|other| !other.was_down)?;
+    Some(Blocker::Canary {
+        host: canary.host.to_owned(),
+    })
+}
+
+/// Returns whether a disruption keeps a peer from standing in, even while the peer is announced.
+fn takes_out<'a>(disruption: &Disruption<'a>, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
+    if disruption.host != peer.host || disruption.is_return() {
+        return false;
+    }
+
+    // Judge a host with a failed hook by its announcements, unless that hook is known to concern this service.
+    let is_related = disruption.is_in_rollout_of(planned) || disruption.named_services().is_some();
+    (disruption.kind != DisruptionKind::Broken || is_related)
+        && disruption.affects(peer.key, peer.instance)
+}
+
+fn to_blocker(disruption: &Disruption<'_>) -> Blocker {
+    Blocker::Obstacle(Obstacle::Out {
+        host: disruption.host.to_owned(),
+        cause: disruption.cause(),
+    })
+}

@@ -1,0 +1,182 @@
+//! Tells redundant services, such as web backends, from roles that move between hosts, such as a database's primary.
+//!
+//! Two announcements prove nothing by themselves, because a former primary keeps its key until its next check. A service
+//! is redundant once two instances have each passed a check after both were announced.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::observations::Evidence;
+use super::timers::{Timer, Timers};
+use crate::fleet::rollout::instances::ServicePattern;
+use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
+
+/// The assumed time between two checks of an announcer that does not report it. That is the default interval and timeout.
+const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
+
+/// The time that the result of a check may take to appear in its host's report.
+const REPORT_DELAY: Duration = Duration::from_millis(500);
+
+/// An instance with its host and its key.
+#[derive(Clone, Copy)]
+pub(super) struct Member<'a> {
+    pub(super) host: &'a str,
+    pub(super) key: &'a str,
+    pub(super) instance: &'a ServiceInstance,
+}
+
+/// The instances of each service.
+pub(super) type Services<'a> = BTreeMap<ServicePattern<'a>, Vec<Member<'a>>>;
+
+/// Groups the instances of all hosts by service.
+pub(super) fn group_by_service(state: &FleetState) -> Services<'_> {
+    let mut services = Services::new();
+    for (host, record) in &state.hosts {
+        for (key, instance) in &record.instances {
+            if let Some(service) = ServicePattern::of(key, host) {
+                services.entry(service).or_default().push(Member {
+                    host,
+                    key,
+                    instance,
+                });
+            }
+        }
+    }
+    services
+}
+
+/// Updates the evidence of redundancy, and marks the instances whose service another host has taken over.
+pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    let before = state.clone();
+
+    for members in group_by_service(&before).into_values() {
+        let is_redundant = is_redundant(&before, &members);
+
+        for member in &members {
+            let has_announced_peer = members.iter().any(|peer| {
+                let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
+                peer.host != member.host && peer.instance.health.is_announced() && may_count
+            });
+
+            let mut health = member.instance.health;
+            let redundancy = if is_redundant && can_be_redundant(member) {
+                Redundancy::Redundant
+            } else if has_announced_peer && health.is_announced() && can_be_redundant(member) {
+                rate_overlap(evidence, timers, member)
+            } else {
+                Redundancy::Alone
+            };
+            if redundancy == Redundancy::Alone
+                && has_announced_peer
+                && has_handed_over(&before, member)
+            {
+                health = Health::TakenOver;
+            }
+
+            if redundancy != member.instance.redundancy || health != member.instance.health {
+                let instance = ServiceInstance {
+                    health,
+                    redundancy,
+                    ..member.instance.clone()
+                };
+                state.update_host(member.host, |record| {
+                    record.instances.insert(member.key.to_owned(), instance);
+                });
+            }
+        }
+    }
+}
+
+/// Records, for each announced instance that a turn or a drain takes out, whether another host is announced too.
+pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
+    state.update_host(host, |record| {
+        let own_keys: Vec<String> = record.instances.keys().cloned().collect();
+
+        for (key, instance) in &mut record.instances {
+            if let Some(service) = ServicePattern::of(key, host)
+                && instance.health.is_announced()
+            {
+                let is_peer =
+                    |other: &String| service.has_instance(other) && !own_keys.contains(other);
+                instance.had_peer = evidence.listing(service.directory).keys().any(is_peer);
+            }
+        }
+    });
+}
+
+fn can_be_redundant(member: &Member<'_>) -> bool {
+    member.instance.health.is_remembered() && member.instance.declared_redundant != Some(false)
+}
+
+fn is_redundant(state: &FleetState, members: &[Member<'_>]) -> bool {
+    let candidates = members.iter().filter(|member| can_be_redundant(member));
+
+    let is_assumed = candidates.clone().any(|member| {
+        let died_before_migration =
+            state.is_migrating && member.instance.redundancy == Redundancy::Redundant;
+        member.instance.declared_redundant == Some(true) || died_before_migration
+    });
+
+    let mut proven = candidates.filter(|member| {
+        matches!(
+            member.instance.redundancy,
+            Redundancy::Checked | Redundancy::Redundant
+        )
+    });
+    let is_proven_on_two_hosts = proven
+        .next()
+        .is_some_and(|first| proven.any(|other| other.host != first.host));
+    is_assumed || is_proven_on_two_hosts
+}
+
+/// Returns whether an instance has passed a check, or renewed its key, since another one was announced beside it.
+fn rate_overlap(evidence: &Evidence<'_>, timers: &mut Timers, member: &Member<'_>) -> Redundancy {
+    if member.instance.redundancy == Redundancy::Checked {
+        return Redundancy::Checked;
+    }
+
+    let timer = Timer::Overlapping(member.host.to_owned(), member.key.to_owned());
+    let report = evidence.observed.hosts.get(member.host);
+    let announcer = report.and_then(|report| report.service(member.key));
+    let check_period = announcer
+        .and_then(|announcer| announcer.check_period)
+        .unwrap_or(ASSUMED_CHECK_PERIOD);
+
+    // Count only the time up to the host's last report, because a dead host reports no failed check.
+    let reported_overlap = timers
+        .elapsed(timer.clone())
+        .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
+    let has_passed_check =
+        member.instance.health.is_passing() && reported_overlap >= check_period + REPORT_DELAY;
+    let was_renewed = evidence
+        .find_deadline(member.key)
+        .is_some_and(|deadline| timers.was_renewed(timer, deadline));
+
+    if has_passed_check && (member.instance.has_check || was_renewed) {
+        Redundancy::Checked
+    } else {
+        Redundancy::Overlapping
+    }
+}
+
+/// Returns whether an instance that is not known to be redundant has given way to the one that is announced now.
+fn has_handed_over(state: &FleetState, member: &Member<'_>) -> bool {
+    let instance = member.instance;
+    if !matches!(
+        instance.health,
+        Health::Failed | Health::Silent | Health::Withdrawn
+    ) {
+        return false;
+    }
+
+    // If we took the instance out while its peer was announced, it owes a return, and the peer is no successor.
+    let is_absent = state
+        .hosts
+        .get(member.host)
+        .is_some_and(|record| record.absence.is_some());
+    let is_in_rollout = state.hooks_of(member.host).any(|(_, participant)| {
+        participant.has_turn() || participant.is_broken() || participant.watch.is_some()
+    });
+    let owes_return = instance.had_peer && can_be_redundant(member) && (is_absent || is_in_rollout);
+    !owes_return
+}

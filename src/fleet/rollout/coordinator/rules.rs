@@ -1,0 +1,41 @@
+//! The nine rules of `docs/rollouts.md`, by name. The simulation switches each one off, to show that its checks notice.
+
+/// A rule of rollouts. The code that enforces one asks [`Rule::applies`], so a search for its name finds that code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// Rule 1: the last healthy instance of a redundant service stays up.
+    LastInstance,
+    /// Rule 2: hosts that are down go first, and their failure is not blamed on the change.
+    DownHostsFirst,
+    /// Rule 3: an untried change goes to one healthy host at most.
+    SingleCanary,
+    /// Rule 4: updated hosts stay under observation until the rollout ends.
+    ObserveUpdated,
+    /// Rule 5: a service that starts in a turn and then dies fails the turn.
+    DeathFailsTurn,
+    /// Rule 6: followers confirm withdrawals and returns.
+    FollowersConfirm,
+    /// Rule 7: a named service is withdrawn before the command, and announced again after `verify`.
+    WithdrawFirst,
+    /// Rule 8: time spent waiting does not count towards a hook's timeouts.
+    WaitingIsNotFailing,
+    /// Rule 9: one faulty host cannot block a recovery.
+    Recovery,
+}
+
+impl Rule {
+    /// Returns whether the rule is enforced, which it always is outside of tests.
+    pub(crate) fn applies(self) -> bool {
+        #[cfg(test)]
+        if REMOVED.get() == Some(self) {
+            return false;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+thread_local! {
+    /// The rule that the test on this thread has switched off.
+    pub(crate) static REMOVED: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+}

@@ -1,0 +1,378 @@
+//! The steps of a hook: its registration, its requests for a turn, and its reports.
+
+use super::failures::{FailureReport, record_failure};
+use super::observations::Evidence;
+use super::queue::{Answer, admit};
+use super::redundancy::note_peers;
+use super::rules::Rule;
+use crate::fleet::rollout::change::{
+    RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
+};
+use crate::fleet::rollout::state::{
+    Availability, FleetState, HookSettings, Participant, ParticipantState, Priority, Ticket, Turn,
+    TurnRequest, Watch,
+};
+use crate::fleet::rollout::{
+    Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, Verdict, View,
+};
+
+/// A step with its sender.
+pub(super) struct Step<'a> {
+    pub(super) group: &'a Group,
+    pub(super) host: &'a str,
+    /// The run of the host's daemon that sent it.
+    pub(super) daemon: Option<u64>,
+    pub(super) request: &'a Request,
+    /// The proof of the sender's name. It is none if a member acts for the host.
+    pub(super) trust: Option<StepTrust>,
+}
+
+/// Carries out a step.
+pub(super) fn take_step(
+    state: &mut FleetState,
+    evidence: &Evidence<'_>,
+    step: &Step<'_>,
+) -> Result<Answer, Refusal> {
+    let &Step {
+        group,
+        host,
+        request,
+        ..
+    } = step;
+    validate(state, step)?;
+
+    let before = state.participant(host, group).cloned();
+    let last_change = before
+        .as_ref()
+        .map_or(state.removed, |before| before.revision);
+    if !(last_change..=state.revision).contains(&request.seen) {
+        return Ok(Answer::outdated());
+    }
+
+    let Some(view) = request.step.view() else {
+        unregister(state, group, host);
+        return Ok(Answer::accepted());
+    };
+    let facts = request.hook.clone().unwrap_or_default();
+    register(state, step, &facts, view);
+    record(state, evidence, step, &facts);
+    if let Some(rollout) = state.rollouts.get_mut(group) {
+        rollout.end_halt_of_replaced_file();
+    }
+
+    let mut answer = Answer::accepted();
+    if let RolloutStep::Ask { is_overdue, .. } = request.step {
+        answer = admit(state, evidence, (host, Some(group)), is_overdue);
+        if answer.verdict == Verdict::Accepted {
+            grant(state, evidence, step, view);
+        }
+    }
+
+    let revision = state.next_revision();
+    if let Some(participant) = state.participant_mut(host, group) {
+        if let Some(turn) = participant.state.turn_mut() {
+            turn.holder = step.daemon;
+        }
+        if before.as_ref() != Some(participant) {
+            participant.revision = revision;
+        }
+    }
+    Ok(answer)
+}
+
+/// Removes a host from a rollout. A halt that it has caused stays while the rollout has other hosts.
+pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
+    let Some(rollout) = state.rollouts.get_mut(group) else {
+        return;
+    };
+    if rollout.participants.remove(host).is_none() {
+        return;
+    }
+
+    // End the halt of a host that has never passed, because only its own success could have lifted it.
+    if rollout
+        .active_halt()
+        .is_some_and(|halt| halt.host == host && halt.hook.is_new)
+    {
+        rollout.end_halt();
+    }
+    rollout.end_halt_of_replaced_file();
+
+    if rollout.participants.is_empty() {
+        state.rollouts.remove(group);
+    }
+    state.removed = state.next_revision();
+}
+
+fn validate(state: &FleetState, step: &Step<'_>) -> Result<(), Refusal> {
+    check_step(step.group, step.host, step.request)?;
+    if let Some(HookFacts {
+        affected: Some(names),
+        ..
+    }) = &step.request.hook
+    {
+        check_services(names)?;
+    }
+
+    if let Some(known) = state.participant(step.host, step.group) {
+        if known.hook.trust == StepTrust::Proven && step.trust == Some(StepTrust::Unproven) {
+            return Err(Refusal::Unproven(step.host.to_owned()));
+        }
+    } else if step.request.step != RolloutStep::Leave {
+        let total: usize = state
+            .rollouts
+            .values()
+            .map(|rollout| rollout.participants.len())
+            .sum();
+        if total >= RECORDS_MAX || state.hooks_of(step.host).count() >= ROLLOUTS_OF_HOST_MAX {
+            return Err(Refusal::TooMany);
+        }
+    }
+    Ok(())
+}
+
+/// Creates the host's record if it has none, and updates the description of its hook.
+fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &View) {
+    let revision = state.next_revision();
+    let is_drained = state.has_drain(step.host, Cause::Operator);
+    let rollout = state.rollouts.entry(step.group.clone()).or_default();
+
+    let (is_new, is_changing) = match step.request.step {
+        RolloutStep::Ask { condition, .. } => (
+            condition == Condition::New,
+            condition == Condition::Unfinished,
+        ),
+        RolloutStep::Failed { is_new, .. } => (is_new, !is_new && !facts.has_never_passed),
+        RolloutStep::Applied { .. } | RolloutStep::Unable { .. } | RolloutStep::Leave => {
+            (false, false)
+        }
+    };
+    let hook = HookSettings {
+        at_once: step.request.at_once,
+        recursive: step.request.recursive,
+        trust: step.trust.unwrap_or_default(),
+        file: step.request.hook.as_ref().map(|facts| facts.file.clone()),
+        keys: facts.keys.clone(),
+        source_keys: facts.source_keys.clone(),
+        services: facts.affected.clone(),
+        is_new: is_new || facts.has_never_passed,
+    };
+    rollout.note_version(step.host, &hook, view);
+
+    let participant = rollout
+        .participants
+        .entry(step.host.to_owned())
+        .or_insert_with(|| {
+            let mut participant = Participant {
+                view: view.clone(),
+                ..Participant::default()
+            };
+            // Count a change that is under way, although a restore or `host forget` has lost its turn.
+            if is_changing && !is_drained {
+                participant.begin(view, Some(Turn::assumed(revision)));
+            }
+            participant
+        });
+
+    participant.hook = hook;
+    // Ignore a confirmation from before a restore, which may be ahead of the rollout's probe.
+    participant.confirmed = if facts.confirmed <= rollout.probe {
+        facts.confirmed
+    } else {
+        0
+    };
+    if participant.priority == Priority::Skipped {
+        participant.priority = Priority::Normal;
+    }
+}
+
+/// Records what a step says. A request for a turn only enters the queue.
+fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, facts: &HookFacts) {
+    let &Step { group, host, .. } = step;
+    match &step.request.step {
+        RolloutStep::Applied { view } => record_pass(state, step, view, facts),
+        RolloutStep::Ask {
+            view,
+            condition,
+            is_retry,
+            ..
+        } => {
+            let request = TurnRequest {
+                ticket: Ticket::new(state.next_revision()),
+                wanted: Some(view.clone()),
+                is_idle: *condition == Condition::New,
+                is_unfinished: facts.is_broken
+                    || *condition == Condition::Unfinished && !facts.has_never_passed,
+                is_retry: *is_retry,
+            };
+            enqueue(state, step, request, *condition);
+        }
+        RolloutStep::Failed {
+            view,
+            phase,
+            reason,
+            ..
+        } => {
+            record_failure(
+                state,
+                evidence,
+                &FailureReport {
+                    group,
+                    host,
+                    view,
+                    phase: *phase,
+                    reason,
+                    facts,
+                },
+            );
+        }
+        RolloutStep::Unable { view, reason } => {
+            state.update_hooks(host, Some(group), |participant| {
+                participant.give_up(view, reason)
+            });
+        }
+        RolloutStep::Leave => {}
+    }
+}
+
+fn enqueue(
+    state: &mut FleetState,
+    step: &Step<'_>,
+    mut request: TurnRequest,
+    condition: Condition,
+) {
+    let Some(mut participant) = state.participant(step.host, step.group).cloned() else {
+        return;
+    };
+    let availability = state.availability(step.host, &participant.hook);
+    let rollout = state.rollouts.entry(step.group.clone()).or_default();
+
+    if let Some(earlier) = &participant.request {
+        request.ticket = earlier.ticket;
+    }
+    if let Some(wanted) = &request.wanted
+        && condition != Condition::Unfinished
+    {
+        participant.wait(wanted);
+    }
+    participant.request = Some(request);
+
+    // A resumed host cannot catch up during a halt or while it is set aside, so do not keep other hosts waiting for that.
+    let is_halted = condition != Condition::Unfinished
+        && rollout
+            .find_prohibition(step.host, &participant, availability)
+            .is_some();
+    if participant.priority == Priority::CatchingUp
+        && (is_halted || participant.set_aside().is_some())
+    {
+        participant.stop_going_first();
+    }
+    rollout
+        .participants
+        .insert(step.host.to_owned(), participant);
+}
+
+/// Lets a host begin the change that it has asked for.
+fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view: &View) {
+    let &Step { group, host, .. } = step;
+    let Some(mut participant) = state.participant(host, group).cloned() else {
+        return;
+    };
+
+    // Judge an interrupted change, and a retry of the same values, by the health from before its first attempt.
+    let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
+        || participant.has_failed_with(view);
+    let turn = if participant
+        .request
+        .as_ref()
+        .is_some_and(|request| request.is_idle)
+    {
+        None
+    } else if participant.has_turn() && continues_turn {
+        participant.state.turn().cloned()
+    } else {
+        note_peers(state, evidence, host);
+        let affected = state.affected_instances(host, &participant.hook);
+        Some(Turn {
+            revision: state.next_revision(),
+            holder: step.daemon,
+            availability: state.availability(host, &participant.hook),
+            working: affected
+                .filter(|(_, instance)| instance.health.may_be_working())
+                .map(|(key, _)| key.clone())
+                .collect(),
+        })
+    };
+
+    participant.begin(view, turn);
+    // Make every grant a change, so that it outdates all earlier requests of the host.
+    participant.revision = state.next_revision();
+
+    let rollout = state.rollouts.entry(group.clone()).or_default();
+    rollout.participants.insert(host.to_owned(), participant);
+    rollout.start();
+    if rollout
+        .recovery_failure
+        .as_ref()
+        .is_some_and(|first| view.index > first.view.index && !view.has_values_of(&first.view))
+    {
+        rollout.recovery_failure = None;
+    }
+}
+
+/// Records that a host is up to date. If that ends a turn, the observation of its services begins.
+fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &HookFacts) {
+    let &Step { group, host, .. } = step;
+    let Some(before) = state.participant(host, group).cloned() else {
+        return;
+    };
+    let availability = state.availability(host, &before.hook);
+    let mut participant = before.clone();
+    participant.pass(view);
+
+    let has_changed = matches!(before.state, ParticipantState::Changing { .. })
+        && before.view.content == view.content;
+    if has_changed {
+        participant.watch = begin_watch(state, host, &before);
+    }
+
+    let rollout = state.rollouts.entry(group.clone()).or_default();
+    rollout.participants.insert(host.to_owned(), participant);
+    rollout.reconsider_halt(host, &before, view);
+
+    // Only a host whose services are all up shows that the change works.
+    if has_changed && availability == Availability::Up {
+        rollout.widen(view, before.is_edit(view));
+        if facts.has_held {
+            rollout.remember_proven_files(view);
+        }
+        if rollout
+            .recovery_failure
+            .as_ref()
+            .is_some_and(|first| first.host == host)
+        {
+            rollout.recovery_failure = None;
+        }
+    }
+}
+
+fn begin_watch(state: &FleetState, host: &str, participant: &Participant) -> Option<Watch> {
+    let turn = participant.state.turn();
+    let keys: Vec<String> = state
+        .affected_instances(host, &participant.hook)
+        .filter(|(key, instance)| {
+            instance.health.is_announced() || turn.is_some_and(|turn| turn.working.contains(key))
+        })
+        .map(|(key, _)| key.clone())
+        .collect();
+
+    if !keys.is_empty() {
+        Rule::ObserveUpdated
+            .applies()
+            .then_some(Watch::Observing { keys })
+    } else if state.availability(host, &participant.hook) == Availability::Down {
+        Some(Watch::Returning)
+    } else {
+        None
+    }
+}

@@ -1,0 +1,231 @@
+//! The observation of hosts after their turns: a lost service pauses the rollout, and then halts it.
+
+use std::time::Duration;
+
+use super::failures::{count_failing_peers, record_lost_service};
+use super::observations::Evidence;
+use super::timers::{Timer, Timers};
+use crate::fleet::rollout::state::{
+    Availability, FleetState, Health, Participant, SetAside, Watch,
+};
+use crate::fleet::rollout::{Cause, Group};
+
+/// The time after which a lost service halts the rollout. A service that comes back must stay healthy for as long, so that
+/// one in a crash loop halts it too.
+const LOSS_LIMIT: Duration = Duration::from_secs(30);
+
+/// The longest delay of a rollout by an updated host whose health is not known.
+const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
+
+/// The time after which a host that was set aside while it is down tries again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// One host in one rollout.
+struct Watched<'a> {
+    state: &'a FleetState,
+    group: &'a Group,
+    host: &'a str,
+    participant: &'a Participant,
+}
+
+/// Advances the observation of every updated host, and lets hosts that were set aside try again.
+pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    let before = state.clone();
+
+    for (group, rollout) in &before.rollouts {
+        for (host, participant) in &rollout.participants {
+            let watched = Watched {
+                state: &before,
+                group,
+                host,
+                participant,
+            };
+            if watched.is_retry_due(timers) {
+                state.update_hooks(host, Some(group), Participant::allow_retry);
+            }
+
+            let watch = participant
+                .watch
+                .as_ref()
+                .and_then(|watch| watched.advance(watch, timers));
+            if watch == participant.watch {
+                continue;
+            }
+            if let Some(Watch::Down {
+                key,
+                was_working: true,
+            }) = &watch
+            {
+                record_lost_service(state, evidence, group, host, key);
+            }
+            state.update_hooks(host, Some(group), |participant| {
+                participant.watch.clone_from(&watch)
+            });
+        }
+    }
+}
+
+/// Returns the key and the health of an observed instance that has failed or may have, which pauses the rollout.
+pub(super) fn find_doubt<'a>(
+    state: &FleetState,
+    host: &str,
+    participant: &'a Participant,
+) -> Option<(&'a str, Health)> {
+    match participant.watch.as_ref()? {
+        Watch::Lost { lost, .. } => Some((lost, Health::Failed)),
+        Watch::Observing { keys } => keys.iter().find_map(|key| {
+            let health = state.instance(host, key)?.health;
+            let is_doubtful = matches!(
+                health,
+                Health::Failed | Health::Suspect | Health::Disconnected | Health::Silent
+            );
+            (is_doubtful && !is_taken_out(state, host, key)).then_some((key.as_str(), health))
+        }),
+        Watch::Returning | Watch::Down { .. } => None,
+    }
+}
+
+/// Returns whether a drain, a reboot or the turn of another hook explains that an instance is missing.
+fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
+    let Some(instance) = state.instance(host, key) else {
+        return false;
+    };
+    state.is_drained(host)
+        || state.hooks_of(host).any(|(_, participant)| {
+            participant.is_running() && participant.hook.affects(key, instance)
+        })
+}
+
+impl Watched<'_> {
+    /// Returns the next state of the observation, or none if it ends.
+    fn advance(&self, watch: &Watch, timers: &mut Timers) -> Option<Watch> {
+        match watch {
+            Watch::Observing { keys } => self.look_for_loss(keys, timers),
+            Watch::Lost { keys, lost, .. } => self.follow_loss(keys, lost, timers),
+            Watch::Returning => self.await_return(timers),
+            Watch::Down { key, was_working } => {
+                let health = self.health(key)?;
+                let has_other_service = !was_working && !self.list_passing().is_empty();
+                let is_over = health.is_passing() || !health.is_remembered() || has_other_service;
+                (!is_over).then(|| watch.clone())
+            }
+        }
+    }
+
+    fn look_for_loss(&self, keys: &[String], timers: &mut Timers) -> Option<Watch> {
+        // Stop observing an instance that something else restarts, because a later failure may be due to that.
+        let keys: Vec<String> = keys
+            .iter()
+            .filter(|key| !is_taken_out(self.state, self.host, key))
+            .cloned()
+            .collect();
+
+        if let Some(lost) = keys
+            .iter()
+            .find(|key| self.health(key) == Some(Health::Failed))
+        {
+            return self.follow_loss(&keys, lost, timers);
+        }
+
+        let is_uncertain = find_doubt(self.state, self.host, self.participant).is_some();
+        if is_uncertain && timers.elapsed(self.timer(Timer::Uncertain)) >= UNCERTAINTY_LIMIT {
+            return None;
+        }
+        Some(Watch::Observing { keys })
+    }
+
+    fn follow_loss(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<Watch> {
+        let observing = Watch::Observing {
+            keys: keys.to_vec(),
+        };
+        let Some(instance) = self.state.instance(self.host, lost) else {
+            return Some(observing);
+        };
+        if matches!(
+            instance.health,
+            Health::Stopped | Health::TakenOver | Health::Released | Health::Silent
+        ) {
+            return Some(observing);
+        }
+
+        let is_shared = instance.failing_since.is_some_and(|since| {
+            count_failing_peers(self.state, self.group, (self.host, lost), since).failing > 0
+        });
+        let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
+        if instance.health != Health::Failed {
+            if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
+                return Some(observing);
+            }
+        } else if is_overdue && !self.is_restarting() {
+            return Some(Watch::Down {
+                key: lost.to_owned(),
+                was_working: true,
+            });
+        }
+
+        Some(Watch::Lost {
+            keys: keys.to_vec(),
+            lost: lost.to_owned(),
+            is_shared,
+        })
+    }
+
+    fn await_return(&self, timers: &mut Timers) -> Option<Watch> {
+        let keys = self.list_passing();
+        if !keys.is_empty() {
+            return Some(Watch::Observing { keys });
+        }
+
+        let (key, _) = self
+            .state
+            .affected_instances(self.host, &self.participant.hook)
+            .next()?;
+        if timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT {
+            return Some(Watch::Down {
+                key: key.clone(),
+                was_working: false,
+            });
+        }
+        Some(Watch::Returning)
+    }
+
+    /// Returns whether a host that was set aside should try the same change again without an operator.
+    fn is_retry_due(&self, timers: &mut Timers) -> bool {
+        let Some(cause) = self.participant.set_aside() else {
+            return false;
+        };
+
+        let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
+        if is_up && !self.participant.is_broken() {
+            // Do not restart a working host again and again with values that fail on it.
+            return cause != SetAside::KnownGood;
+        }
+        !self.participant.has_turn()
+            && timers.elapsed(self.timer(Timer::SetAside)) >= RETRY_INTERVAL
+    }
+
+    /// Returns whether a reboot or another hook's turn is under way on the host, which may bring its service back.
+    fn is_restarting(&self) -> bool {
+        self.state.has_drain(self.host, Cause::Reboot)
+            || self
+                .state
+                .hooks_of(self.host)
+                .any(|(_, participant)| participant.is_running())
+    }
+
+    fn list_passing(&self) -> Vec<String> {
+        self.state
+            .affected_instances(self.host, &self.participant.hook)
+            .filter(|(_, instance)| instance.health.is_passing())
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    fn health(&self, key: &str) -> Option<Health> {
+        Some(self.state.instance(self.host, key)?.health)
+    }
+
+    fn timer(&self, kind: fn(Group, String) -> Timer) -> Timer {
+        kind(self.group.clone(), self.host.to_owned())
+    }
+}

@@ -1,0 +1,191 @@
+//! The replicated records of cluster version 6, and their transitions. The coordinator decides when each one happens.
+//!
+//! The records are stored as JSON (see `table`). A new field needs a default. A new enum variant needs a new cluster
+//! version, because members of an earlier release could not read it.
+
+mod halt;
+mod host;
+mod participant;
+mod rollout;
+mod table;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::halt::{Halt, HaltKind};
+pub(crate) use self::host::{
+    Absence, FollowerName, Health, HostRecord, QueuedReboot, Redundancy, ServiceInstance, Ticket,
+};
+pub(crate) use self::participant::{
+    Availability, Failure, HookSettings, Participant, ParticipantState, Priority, SetAside, Turn,
+    TurnRequest, Watch,
+};
+pub(crate) use self::rollout::{RecoveryFailure, Rollout, RolloutState};
+pub(crate) use self::table::{RecordName, RecordTable, RecordUpdate};
+use super::{Cause, Group};
+use crate::api::Api;
+
+/// All rollouts, drains, reboots and remembered instances of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FleetState {
+    /// The number of updates, plus one. It is the one revision of all records.
+    #[serde(skip)]
+    pub(crate) revision: u64,
+    /// The revision at which a participant was last removed. It outdates older steps of hosts without a record.
+    pub(crate) removed: u64,
+    /// The revision at which a drain last changed.
+    pub(crate) drained: u64,
+    /// Whether the records come from cluster version 5, and the coordinator is still learning their instances.
+    pub(crate) is_migrating: bool,
+    #[serde(skip)]
+    pub(crate) rollouts: OrdMap<Group, Rollout>,
+    #[serde(skip)]
+    pub(crate) hosts: OrdMap<String, HostRecord>,
+}
+
+impl Default for FleetState {
+    fn default() -> Self {
+        Self {
+            revision: 1,
+            removed: 0,
+            drained: 0,
+            is_migrating: false,
+            rollouts: OrdMap::new(),
+            hosts: OrdMap::new(),
+        }
+    }
+}
+
+impl FleetState {
+    /// Returns the revision that the next update gets.
+    pub(crate) fn next_revision(&self) -> u64 {
+        self.revision.saturating_add(1)
+    }
+
+    /// Returns whether a host has any record.
+    pub(crate) fn has_host(&self, host: &str) -> bool {
+        self.hosts.contains_key(host) || self.hooks_of(host).next().is_some()
+    }
+
+    pub(crate) fn has_drain(&self, host: &str, cause: Cause) -> bool {
+        self.hosts
+            .get(host)
+            .is_some_and(|record| record.drains.contains_key(&cause))
+    }
+
+    /// Returns whether a host is drained by an operator or for a reboot.
+    pub(crate) fn is_drained(&self, host: &str) -> bool {
+        self.hosts
+            .get(host)
+            .is_some_and(|record| !record.drains.is_empty())
+    }
+
+    pub(crate) fn is_silent(&self, host: &str) -> bool {
+        self.hosts.get(host).is_some_and(|record| record.is_silent)
+    }
+
+    pub(crate) fn participant(&self, host: &str, group: &Group) -> Option<&Participant> {
+        self.rollouts.get(group)?.participants.get(host)
+    }
+
+    pub(crate) fn participant_mut(
+        &mut self,
+        host: &str,
+        group: &Group,
+    ) -> Option<&mut Participant> {
+        self.rollouts.get_mut(group)?.participants.get_mut(host)
+    }
+
+    /// Returns a host's part in each rollout that it is registered in.
+    pub(crate) fn hooks_of<'a>(
+        &'a self,
+        host: &'a str,
+    ) -> impl Iterator<Item = (&'a Group, &'a Participant)> {
+        self.rollouts
+            .iter()
+            .filter_map(move |(group, rollout)| Some((group, rollout.participants.get(host)?)))
+    }
+
+    /// Changes a host's part in one rollout or, without a group, in all of them.
+    pub(crate) fn update_hooks(
+        &mut self,
+        host: &str,
+        only: Option<&Group>,
+        mut update: impl FnMut(&mut Participant),
+    ) {
+        let groups: Vec<Group> = self
+            .hooks_of(host)
+            .map(|(group, _)| group.clone())
+            .filter(|group| only.is_none_or(|only| only == group))
+            .collect();
+
+        for group in groups {
+            if let Some(participant) = self.participant_mut(host, &group) {
+                update(participant);
+            }
+        }
+    }
+
+    /// Changes the record of a host. The record exists only while it has any content.
+    pub(crate) fn update_host(&mut self, host: &str, update: impl FnOnce(&mut HostRecord)) {
+        let record = self.hosts.entry(host.to_owned()).or_default();
+        update(record);
+        if *record == HostRecord::default() {
+            self.hosts.remove(host);
+        }
+    }
+
+    /// Returns the instances of a host, by key.
+    pub(crate) fn instances_of<'a>(
+        &'a self,
+        host: &str,
+    ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> + Clone + use<'a> {
+        self.hosts
+            .get(host)
+            .into_iter()
+            .flat_map(|record| &record.instances)
+    }
+
+    pub(crate) fn instance(&self, host: &str, key: &str) -> Option<&ServiceInstance> {
+        self.hosts.get(host)?.instances.get(key)
+    }
+
+    /// Returns the remembered instances that a hook's command may take down.
+    pub(crate) fn affected_instances<'a>(
+        &'a self,
+        host: &str,
+        hook: &'a HookSettings,
+    ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> + Clone + use<'a> {
+        self.instances_of(host).filter(|(key, instance)| {
+            instance.health.is_remembered() && hook.affects(key, instance)
+        })
+    }
+
+    /// Returns how many of the instances that a hook affects have failed.
+    pub(crate) fn availability(&self, host: &str, hook: &HookSettings) -> Availability {
+        let mut failures = self
+            .affected_instances(host, hook)
+            .map(|(_, instance)| instance.health == Health::Failed);
+
+        if !failures.clone().any(|has_failed| has_failed) {
+            Availability::Up
+        } else if failures.all(|has_failed| has_failed) {
+            Availability::Down
+        } else {
+            Availability::Degraded
+        }
+    }
+
+    /// Prepares for the hosts of a lost history, after a restore has skipped to this index and revision.
+    pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        for (group, mut rollout) in self.rollouts.clone() {
+            let index = match group.api {
+                Api::V2 => v2_index,
+                Api::V3 => v3_revision,
+            };
+            rollout.recover(index, self.revision);
+            self.rollouts.insert(group, rollout);
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! The records as the log and the snapshots hold them: a JSON document under each name.
+//!
+//! Applying an update compares the revision and stores the documents byte for byte. It contains no policy, so members of
+//! different releases reach the same state, whichever rules their leader runs.
+
+use imbl::{OrdMap, OrdSet};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{FleetState, Rollout};
+use crate::fleet::rollout::Group;
+
+/// The stored documents, and their decoded form.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RecordTable {
+    documents: OrdMap<String, String>,
+    state: FleetState,
+    /// The names of the documents that are of a known kind, but cannot be decoded.
+    unreadable: OrdSet<String>,
+}
+
+/// The changes of one decision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RecordUpdate {
+    /// The revision that the decision was made on.
+    pub(crate) revision: u64,
+    /// The new document under each name. A name without a document is removed.
+    pub(crate) documents: Vec<(String, Option<String>)>,
+}
+
+/// The name of a record of a kind that this release knows. Documents under other names are only kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RecordName {
+    Fleet,
+    Host(String),
+    Rollout(Group),
+    Participant(Group, String),
+}
+
+impl RecordName {
+    /// Returns the stored form, which is a JSON array of the kind and its parts.
+    pub(crate) fn encode(&self) -> String {
+        let parts = match self {
+            Self::Fleet => json!(["fleet"]),
+            Self::Host(host) => json!(["host", host]),
+            Self::Rollout(group) => json!(["rollout", group.api, group.key, group.hook]),
+            Self::Participant(group, host) => {
+                json!(["participant", group.api, group.key, group.hook, host])
+            }
+        };
+        parts.to_string()
+    }
+
+    fn decode(name: &str) -> Option<Self> {
+        let parts: Vec<String> = serde_json::from_str(name).ok()?;
+        let (kind, parts) = parts.split_first()?;
+        let to_group = |api, key, hook| {
+            serde_json::from_value(json!({"api": api, "key": key, "hook": hook})).ok()
+        };
+
+        match (kind.as_str(), parts) {
+            ("fleet", []) => Some(Self::Fleet),
+            ("host", [host]) => Some(Self::Host(host.clone())),
+            ("rollout", [api, key, hook]) => Some(Self::Rollout(to_group(api, key, hook)?)),
+            ("participant", [api, key, hook, host]) => {
+                Some(Self::Participant(to_group(api, key, hook)?, host.clone()))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl RecordTable {
+    /// Creates the table from the documents of a snapshot or of a migration.
+    pub(crate) fn load(
+        revision: u64,
+        documents: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let mut table = Self::default();
+        table.state.revision = revision;
+        for (name, document) in documents {
+            table.store(&name, Some(&document));
+        }
+        table
+    }
+
+    pub(crate) fn state(&self) -> &FleetState {
+        &self.state
+    }
+
+    /// Returns the documents by their names.
+    pub(crate) fn documents(&self) -> &OrdMap<String, String> {
+        &self.documents
+    }
+
+    /// Returns the name of a record that this release cannot decode. It may hold a turn or a halt, so no decision is safe.
+    pub(crate) fn find_unreadable(&self) -> Option<&str> {
+        self.unreadable.get_min().map(String::as_str)
+    }
+
+    /// Stores an update, unless the records have changed since its decision. Returns whether it was stored.
+    pub(crate) fn apply(&mut self, update: &RecordUpdate) -> bool {
+        if update.revision != self.state.revision {
+            return false;
+        }
+
+        for (name, document) in &update.documents {
+            self.store(name, document.as_deref());
+        }
+        self.state.revision = self.state.next_revision();
+        true
+    }
+
+    /// Returns the update that leads to another state. It keeps the fields that this release does not know.
+    pub(crate) fn diff(&self, new: &FleetState) -> RecordUpdate {
+        let old = &self.state;
+        let mut documents = Vec::from_iter(self.rewrite(&RecordName::Fleet, Some(old), Some(new)));
+
+        for (host, before, after) in list_differences(&old.hosts, &new.hosts) {
+            documents.extend(self.rewrite(&RecordName::Host(host.clone()), before, after));
+        }
+
+        let absent = Rollout::default();
+        for (group, before, after) in list_differences(&old.rollouts, &new.rollouts) {
+            documents.extend(self.rewrite(&RecordName::Rollout(group.clone()), before, after));
+
+            let [before, after] =
+                [before, after].map(|rollout| &rollout.unwrap_or(&absent).participants);
+            for (host, before, after) in list_differences(before, after) {
+                let name = RecordName::Participant(group.clone(), host.clone());
+                documents.extend(self.rewrite(&name, before, after));
+            }
+        }
+
+        RecordUpdate {
+            revision: old.revision,
+            documents,
+        }
+    }
+
+    /// Prepares for the hosts of a lost history, after a restore has skipped to this index and revision.
+    pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        let mut recovered = self.state.clone();
+        recovered.recover(v2_index, v3_revision);
+
+        for (name, document) in self.diff(&recovered).documents {
+            self.store(&name, document.as_deref());
+        }
+    }
+
+    /// Moves the records of a renamed member, with its turns and halts.
+    ///
+    /// This runs when the log is applied. It edits the documents instead of the decoded records, so that every release
+    /// writes the same bytes.
+    pub(crate) fn rename(&mut self, old: &str, new: &str) {
+        let mut has_moved = false;
+        for (name, document) in self.documents.clone() {
+            let moved = match RecordName::decode(&name) {
+                Some(RecordName::Host(host)) if host == old => RecordName::Host(new.to_owned()),
+                Some(RecordName::Participant(group, host)) if host == old => {
+                    RecordName::Participant(group, new.to_owned())
+                }
+                Some(RecordName::Rollout(_)) => {
+                    let [old, new] = [old, new].map(|host| format!("\"host\":{}", json!(host)));
+                    self.store(&name, Some(&document.replace(&old, &new)));
+                    continue;
+                }
+                Some(_) | None => continue,
+            };
+
+            self.store(&name, None);
+            self.store(&moved.encode(), Some(&document));
+            has_moved = true;
+        }
+
+        if has_moved && old != new {
+            self.state.revision = self.state.next_revision();
+        }
+    }
+
+    /// Returns the change of one document, or none if it stays the same.
+    fn rewrite<T: Serialize>(
+        &self,
+        name: &RecordName,
+        before: Option<&T>,
+        after: Option<&T>,
+    ) -> Option<(String, Option<String>)> {
+        let name = name.encode();
+        let Some(after) = after else {
+            return Some((name, None));
+        };
+
+        let known = json!(before);
+        let mut document = json!(after);
+        if document == known {
+            return None;
+        }
+
+        if let Some(Ok(stored)) = self
+            .documents
+            .get(&name)
+            .map(|text| serde_json::from_str(text))
+        {
+            copy_unknown_fields(&stored, &known, &mut document);
+        }
+        Some((name, Some(document.to_string())))
+    }
+
+    fn store(&mut self, name: &str, document: Option<&str>) {
+        self.unreadable.remove(name);
+        let record = RecordName::decode(name);
+
+        if let Some(document) = document {
+            self.documents.insert(name.to_owned(), document.to_owned());
+            if record.is_some_and(|record| self.decode_record(record, document).is_err()) {
+                self.unreadable.insert(name.to_owned());
+            }
+        } else {
+            self.documents.remove(name);
+            if let Some(record) = record {
+                self.remove_record(&record);
+            }
+        }
+    }
+
+    fn decode_record(&mut self, record: RecordName, document: &str) -> serde_json::Result<()> {
+        let state = &mut self.state;
+        match record {
+            RecordName::Fleet => {
+                *state = FleetState {
+                    revision: state.revision,
+                    rollouts: state.rollouts.clone(),
+                    hosts: state.hosts.clone(),
+                    ..serde_json::from_str(document)?
+                };
+            }
+            RecordName::Host(host) => {
+                state.hosts.insert(host, serde_json::from_str(document)?);
+            }
+            RecordName::Rollout(group) => {
+                let decoded = serde_json::from_str(document)?;
+                let rollout = state.rollouts.entry(group).or_default();
+                *rollout = Rollout {
+                    participants: rollout.participants.clone(),
+                    ..decoded
+                };
+            }
+            RecordName::Participant(group, host) => {
+                let decoded = serde_json::from_str(document)?;
+                state
+                    .rollouts
+                    .entry(group)
+                    .or_default()
+                    .participants
+                    .insert(host, decoded);
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_record(&mut self, record: &RecordName) {
+        match record {
+            RecordName::Fleet => {}
+            RecordName::Host(host) => {
+                self.state.hosts.remove(host);
+            }
+            RecordName::Rollout(group) => {
+                self.state.rollouts.remove(group);
+            }
+            RecordName::Participant(group, host) => {
+                if let Some(rollout) = self.state.rollouts.get_mut(group) {
+                    rollout.participants.remove(host);
+                }
+            }
+        }
+    }
+}
+
+/// Lists the keys whose values differ between two maps, each with its old and its new value.
+fn list_differences<'a, K: Ord, V: PartialEq>(
+    old: &'a OrdMap<K, V>,
+    new: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
+    let added = new.keys().filter(|key| !old.contains_key(*key));
+    old.keys()
+        .chain(added)
+        .map(|key| (key, old.get(key), new.get(key)))
+        .filter(|(_, before, after)| before != after)
+}
+
+/// Copies the fields of `stored` that decoding has dropped from `known` into `new`, in nested objects too.
+fn copy_unknown_fields(stored: &Value, known: &Value, new: &mut Value) {
+    let (Value::Object(stored), Value::Object(known), Value::Object(new)) = (stored, known, new)
+    else {
+        return;
+    };
+    // Drop the fields of a state that has ended, because they do not describe its successor.
+    if known.get("kind") != new.get("kind") {
+        return;
+    }
+
+    for (field, value) in stored {
+        match (known.get(field), new.get_mut(field)) {
+            (Some(known), Some(new)) => copy_unknown_fields(value, known, new),
+            (None, None) => {
+                new.insert(field.clone(), value.clone());
+            }
+            (Some(_), None) | (None, Some(_)) => {}
+        }
+    }
+}

@@ -16,6 +16,8 @@ mod overview;
 pub(crate) mod semaphore;
 pub(crate) mod state;
 mod step;
+#[cfg(test)]
+mod tests;
 mod view;
 
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};

@@ -266,11 +266,9 @@ fn assign_blame(
         }
     }
 
-    if Rule::Recovery.applies()
-        && rollout.is_known_good(view)
-        && !participant.is_edit(view)
-        && !participant.hook.is_new
-    {
+    let has_proven_hook =
+        participant.passed.is_some() && !participant.hook.is_new && !participant.is_edit(view);
+    if Rule::Recovery.applies() && rollout.is_known_good(view) && has_proven_hook {
         blame_in_recovery(rollout, host, view)
     } else if phase == Phase::Rejected {
         Blame::Change(HaltKind::Rejection)

@@ -22,8 +22,6 @@ mod queue;
 mod redundancy;
 pub(crate) mod rules;
 mod steps;
-#[cfg(test)]
-mod tests;
 mod timers;
 mod watch;
 

@@ -14,8 +14,6 @@ mod migration;
 mod queue;
 mod records;
 mod rule;
-#[cfg(test)]
-mod rule_tests;
 mod standing;
 #[cfg(test)]
 pub(crate) mod tests;

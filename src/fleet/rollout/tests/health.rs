@@ -1,0 +1,281 @@
+//! The rules that depend on observed health, from cluster version 6 on.
+
+use super::site::*;
+use crate::fleet::rollout::coordinator::AnnouncerState::{
+    Announced, Disconnected, Down, Settling, ShutDown, Stopped,
+};
+use crate::fleet::rollout::coordinator::Coordinator;
+use crate::fleet::rollout::state::FollowerName;
+
+const B_IS_DOWN: &str =
+    "the instance on b is down, and no other instance of /services/web is healthy";
+const B_IS_SILENT: &str = "b is silent, and no other instance of /services/web is healthy";
+const A_HAS_LOST: &str = "a has lost /services/web/a since it applied the change";
+
+/// Returns hosts that have served together for a while.
+fn backends(hosts: &'static str) -> Site {
+    let mut site = Site::new(6, hosts);
+    for host in hosts.split(' ') {
+        site.report(host, Announced);
+    }
+    site.wait(10);
+    site
+}
+
+#[test]
+fn a_dead_peer_stops_turns_and_reboots_until_one_change_is_overridden() {
+    let mut site = backends("a b");
+    site.switch_off("b");
+    assert_eq!([site.reboot("a"), site.ask("a", 2)], [B_IS_SILENT; 2]);
+    assert!(site.blocker.is_stuck);
+
+    site.decide(Some(&FleetRequest::Override {
+        host: "a".to_owned(),
+        group: Some(group("app")),
+    }));
+    assert_eq!(
+        site.blocker.consequence.as_deref(),
+        Some("takes down the last healthy instance of /services/web")
+    );
+    site.update("a", 2);
+    assert_eq!([site.reboot("a"), site.ask("a", 3)], [B_IS_SILENT; 2]);
+}
+
+#[test]
+fn a_new_leader_waits_for_reports_and_remembers_the_host_that_sends_none() {
+    let mut site = backends("a b");
+    site.reports.remove("b");
+    site.coordinator = Coordinator::default();
+    assert_eq!(
+        site.ask("a", 2),
+        "the leader is new, and waits for the reports of the hosts"
+    );
+
+    site.announced.remove("b");
+    site.wait(10);
+    assert_eq!(site.ask("a", 2), B_IS_SILENT);
+    site.release("b", site.revision());
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn only_a_deliberate_stop_or_the_shutdown_of_an_ephemeral_instance_is_forgotten() {
+    for (end, is_ephemeral, verdict) in [
+        (Stopped, false, "ok"),
+        (Down, false, B_IS_DOWN),
+        (ShutDown, false, B_IS_SILENT),
+        (ShutDown, true, "ok"),
+    ] {
+        let mut site = backends("a b");
+        site.report("b", end);
+        site.reports.get_mut("b").expect("a report").services[0].is_ephemeral = is_ephemeral;
+        site.wait(60);
+        assert_eq!(site.reboot("a"), verdict, "{end:?}");
+    }
+}
+
+#[test]
+fn a_primary_that_moves_is_not_redundant() {
+    let mut site = Site::new(6, "a b");
+    site.report("a", Announced);
+    site.report("b", Down);
+
+    for (old, new) in [("a", "b"), ("b", "a")] {
+        assert_eq!(site.ask(old, 2), "ok");
+        site.report(new, Announced);
+        site.report(old, Down);
+        assert_eq!(
+            site.table.state().own(old).taken_over,
+            [format!("services/web/{old}")]
+        );
+        site.pass(old, 2);
+        site.wait(40);
+    }
+    assert!(!site.is_halted());
+}
+
+#[test]
+fn a_host_that_is_down_goes_first_and_its_failure_halts_nothing() {
+    let mut site = backends("a b c");
+    site.report("b", Down);
+    assert_eq!(site.ask("a", 2), "b goes first");
+
+    site.fail("b", 2, Phase::Failed);
+    site.update("a", 2);
+    site.update("c", 2);
+}
+
+#[test]
+fn a_failed_hook_neither_exempts_its_host_nor_blocks_another_rollout() {
+    let mut site = backends("a b");
+    site.pass("b/motd", 1);
+    site.fail("b/motd", 2, Phase::Failed);
+    site.update("a", 2);
+
+    site.drain("a", Cause::Operator, true);
+    assert_eq!(
+        site.ask("b", 2),
+        "a is drained, and no other instance of /services/web is announced"
+    );
+}
+
+#[test]
+fn a_hook_without_affected_services_ignores_a_dead_peer() {
+    let mut site = backends("a b");
+    site.switch_off("b");
+    for (services, verdict) in [
+        (&["web.service"][..], B_IS_SILENT),
+        (&["db"], "ok"),
+        (&[], "ok"),
+    ] {
+        site.facts.affected = Some(services.iter().map(ToString::to_string).collect());
+        assert_eq!(site.ask("a", 2), verdict);
+    }
+}
+
+#[test]
+fn at_once_applies_only_after_a_host_has_passed() {
+    let mut site = Site::new(6, "a/wide b/wide c/wide");
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    assert_eq!(
+        site.ask("b/wide", 2),
+        "a has the turn, and no host has passed this change yet"
+    );
+
+    site.pass("a/wide", 2);
+    assert_eq!([site.ask("b/wide", 2), site.ask("c/wide", 2)], ["ok"; 2]);
+}
+
+#[test]
+fn a_late_failure_pauses_the_rollout_and_halts_it_after_30_seconds_also_in_a_crash_loop() {
+    for between_crashes in [Down, Announced] {
+        let mut site = backends("a b c");
+        site.update("a", 2);
+        site.report("a", Down);
+        site.report("a", between_crashes);
+        site.wait(27);
+        assert_eq!(site.ask("b", 2), A_HAS_LOST);
+
+        site.report("a", Down);
+        site.wait(1);
+        site.pass("a", 2);
+        assert_eq!(
+            site.ask("b", 2),
+            "the change failed on a (/services/web/a went down after the host had passed)"
+        );
+    }
+}
+
+#[test]
+fn a_shared_failure_or_a_lost_connection_halts_nothing() {
+    for (state, hosts) in [(Down, "a b c"), (Disconnected, "a")] {
+        let mut site = backends("a b c");
+        site.update("a", 2);
+        hosts.split(' ').for_each(|host| site.report(host, state));
+        site.wait(100);
+        hosts
+            .rsplit(' ')
+            .for_each(|host| site.report(host, Announced));
+        site.wait(30);
+        site.update("b", 2);
+    }
+}
+
+#[test]
+fn an_updated_host_that_falls_silent_delays_the_rollout_for_a_minute() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.switch_off("a");
+    site.wait(58);
+    assert_eq!(site.ask("b", 2), "a is silent after the change");
+    site.wait(2);
+    assert_eq!(site.ask("b", 2), "ok");
+}
+
+#[test]
+fn a_failing_follower_keeps_healthy_instances_in_and_lets_repairs_through() {
+    let mut site = backends("a b c");
+    site.report("b", Down);
+    site.failing_follower = Some(FollowerName {
+        host: "lb".to_owned(),
+        hook: "nginx".to_owned(),
+    });
+    site.update("b", 2);
+
+    let verdicts = [
+        site.ask("a", 2),
+        site.reboot("a"),
+        site.set_drain("a", Cause::Operator, Some(""), site.revision()),
+    ];
+    assert_eq!(
+        verdicts,
+        ["the hook nginx on lb is failing, and would keep sending traffic to /services/web/a"; 3]
+    );
+}
+
+#[test]
+fn a_drain_waits_for_a_peer_in_its_turn_and_only_warns_of_a_failed_one() {
+    let mut site = backends("a b");
+    assert_eq!(site.ask("b", 2), "ok");
+    for cause in [Cause::Operator, Cause::Reboot] {
+        assert!(
+            site.set_drain("a", cause, Some(""), site.revision())
+                .starts_with("b has the turn of the hook app")
+        );
+    }
+
+    site.report("b", Settling);
+    site.pass("b", 2);
+    assert!(
+        site.set_drain("a", Cause::Operator, Some(""), site.revision())
+            .contains("has not reached its followers")
+    );
+
+    site.report("b", Down);
+    site.drain("a", Cause::Operator, true);
+    assert_eq!(site.blocker.reason, B_IS_DOWN);
+}
+
+#[test]
+fn an_undo_survives_one_faulty_host_and_still_reaches_down_hosts_after_two() {
+    let mut site = backends("a b c d");
+    for host in ["a", "b", "c", "d"] {
+        site.update(host, 2);
+    }
+
+    let undo = (3, "1");
+    site.fail("b", undo, Phase::RolledBack);
+    assert_eq!(
+        site.ask("b", undo),
+        "this host is set aside, because it failed with values that the fleet has run before"
+    );
+    site.fail("a", undo, Phase::RolledBack);
+    assert_eq!(site.ask("c", undo), HALTED);
+
+    site.report("d", Down);
+    assert_eq!(site.ask("d", undo), "ok");
+}
+
+#[test]
+fn the_queued_reboot_of_a_dead_host_delays_nobody() {
+    let mut site = backends("a b c");
+    assert_eq!(site.ask("a", 2), "ok");
+    assert_eq!(site.reboot("b"), "a has the turn of the hook app");
+    site.switch_off("b");
+    site.pass("a", 2);
+    assert_eq!(site.ask("c", 2), "ok");
+}
+
+#[test]
+fn an_idle_fleet_changes_no_record_also_with_a_broken_host() {
+    let mut site = backends("a b c");
+    site.switch_off("b");
+    site.report("c", Down);
+    site.wait(60);
+
+    let revision = site.revision();
+    site.wait(700);
+    site.pass("a", 1);
+    assert_eq!(site.revision(), revision);
+    assert!(!site.coordinator.is_busy(site.table.state()));
+}

@@ -1,0 +1,7 @@
+//! The rules, case by case. A case runs against every cluster version that it applies to.
+
+mod halts;
+mod health;
+mod queue;
+mod site;
+mod table;

@@ -56,6 +56,11 @@ impl<'a> ServicePattern<'a> {
     }
 }
 
+/// Returns whether another key belongs to the same service as a host's key.
+pub(crate) fn is_same_service(key: &str, host: &str, other_key: &str) -> bool {
+    ServicePattern::of(key, host).is_some_and(|service| service.has_instance(other_key))
+}
+
 /// Returns whether a name in a hook's `services` selects an announcement: by the unit that its announcer is bound to, or by
 /// a key below `/services/NAME`.
 pub(crate) fn matches_service_name(name: &str, key: &str, unit: Option<&str>) -> bool {

@@ -172,6 +172,9 @@ pub(crate) struct OwnRecords {
     /// The keys of its services that another host has taken over, in the form of `to_service_keys`. They need not return.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
+    /// The keys whose withdrawal every follower must confirm before the host may reboot, in the same form.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) needs_followers: Vec<String>,
     /// Whether turns and reboots share one queue, as from cluster version 5 on.
     #[serde(default)]
     pub(crate) has_rule: bool,

@@ -85,8 +85,8 @@ pub(super) fn request_reboot(
 
     let answer = admit_reboot(state, evidence, &drain, request.is_overdue);
     if answer.verdict == Verdict::Accepted {
-        state.update_host(host, |record| record.reboot = None);
         record_drain(state, evidence, &drain);
+        state.update_host(host, |record| record.reboot = None);
     }
     Ok(answer)
 }
@@ -166,6 +166,10 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
                 revision,
                 cause,
                 is_released: false,
+                is_overridden: record
+                    .reboot
+                    .as_ref()
+                    .is_some_and(|reboot| reboot.is_overridden),
             });
         }
     });

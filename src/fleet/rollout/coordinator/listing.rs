@@ -37,8 +37,30 @@ impl FleetState {
                 participant.is_running() && participant.hook.trust.is_trusted()
             }),
             taken_over: taken_over.map(|(key, _)| key.clone()).collect(),
+            needs_followers: self.list_keys_to_confirm(host),
             has_rule: true,
         }
+    }
+
+    /// Lists the keys whose withdrawal the followers must confirm before a host reboots. That excludes the only instance of
+    /// a service, because a balancer may refuse to drop its last backend.
+    fn list_keys_to_confirm(&self, host: &str) -> Vec<String> {
+        let absence = self
+            .hosts
+            .get(host)
+            .and_then(|record| record.absence.as_ref());
+        let is_overridden = absence.is_some_and(|absence| absence.is_overridden);
+        if !self.has_drain(host, Cause::Reboot)
+            || self.has_drain(host, Cause::Operator)
+            || is_overridden
+        {
+            return Vec::new();
+        }
+
+        self.instances_of(host)
+            .filter(|(_, instance)| instance.had_peer && instance.health.may_be_working())
+            .map(|(key, _)| key.clone())
+            .collect()
     }
 
     fn list_drains(&self, host: &str) -> impl Iterator<Item = Drain> {

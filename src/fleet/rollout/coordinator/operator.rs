@@ -5,7 +5,7 @@ use super::observations::Evidence;
 use super::queue::{Answer, Queue};
 use super::steps::unregister;
 use crate::fleet::rollout::state::{FleetState, Health, Participant, ParticipantState, Priority};
-use crate::fleet::rollout::{Group, Refusal};
+use crate::fleet::rollout::{Cause, Group, Refusal};
 
 /// Ends the halt of a rollout, and lets the hosts that were set aside try again.
 pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
@@ -95,6 +95,14 @@ pub(super) fn override_wait(
     state.update_host(host, |record| {
         if let (Some(reboot), None) = (&mut record.reboot, only) {
             reboot.is_overridden = true;
+            is_waiting = true;
+        }
+
+        // Include a reboot that has been granted, because it may be waiting for its followers.
+        if let (Some(absence), None) = (&mut record.absence, only)
+            && record.drains.contains_key(&Cause::Reboot)
+        {
+            absence.is_overridden = true;
             is_waiting = true;
         }
     });

@@ -77,6 +77,7 @@ impl Records {
                 .collect(),
             has_rule: false,
             taken_over: Vec::new(),
+            needs_followers: Vec::new(),
         }
     }
 }

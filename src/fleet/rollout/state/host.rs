@@ -29,6 +29,9 @@ pub(crate) struct Absence {
     pub(crate) cause: Cause,
     /// Whether an operator lets the other hosts continue without this one.
     pub(crate) is_released: bool,
+    /// Whether root has allowed the reboot, whatever it takes down.
+    #[serde(default)]
+    pub(crate) is_overridden: bool,
 }
 
 /// A place in the queue that turns and reboots share.

@@ -1,15 +1,24 @@
-"""The fleet of 0.2.0 opens whole: enrolments, rollout records and hook state. tests/data/releases/make recorded it."""
+"""The fleets of earlier releases open whole: enrolments, history, rollouts and hook state. tests/data/releases/make recorded them."""
 
 import json
+import os
 import shutil
+import uuid
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 from fixture.fleet import Fleet, Host, request
-from fixture.processes import run, wait_for
+from fixture.processes import TIMEOUT, run, wait_for
 
-ARCHIVE = Path(__file__).parents[1] / "data/releases/65ddf17c.tar.gz"
-CLIENT, PEER = "127.33.0.4:10410", "127.33.0.4:10710"
+
+class Release(NamedTuple):
+    commit: str
+    address: str
+    cluster_version: int
+
+
+RELEASES = {"0.2.0": Release("65ddf17c", "127.33.0.4", 4), "0.3.0": Release("6f24796d", "127.33.0.5", 5)}
 
 
 def narrow(actual, recorded):
@@ -21,16 +30,41 @@ def narrow(actual, recorded):
     return actual
 
 
-@pytest.fixture
-def fleet(programs, processes):
+def unpack(programs, processes, release, folder):
+    archive = Path(__file__).parents[1] / f"data/releases/{release.commit}.tar.gz"
     fleet = Fleet(programs, processes, 1)
-    run("tar", "-xf", ARCHIVE, "-C", fleet.folder, "--strip-components=1", "fleet")
-    fleet.peers = PEER
+    run("tar", "-xf", archive, "-C", fleet.folder, "--strip-components=1", folder)
+
+    fleet.release = release
+    fleet.client_address = f"{release.address}:10410"
+    fleet.peers = f"{release.address}:10710"
     return fleet
 
 
+@pytest.fixture(params=RELEASES)
+def fleet(request, programs, processes):
+    return unpack(programs, processes, RELEASES[request.param], "fleet")
+
+
+@pytest.fixture
+def busy_fleet(programs, processes):
+    """In the rollout `web`, w1 has the turn, w2 waits, and w3 is drained. The rollout `db` has halted at w1, and w4 reboots."""
+    return unpack(programs, processes, RELEASES["0.3.0"], "busy")
+
+
 def start_member(fleet):
-    return fleet.start_member(fleet.members[0], "-addr", CLIENT, "-peer-addr", PEER).wait_until_served()
+    return fleet.start_member(fleet.members[0], "-addr", fleet.client_address, "-peer-addr", fleet.peers).wait_until_served()
+
+
+def restore_member(fleet):
+    shutil.rmtree(fleet.folder / "n1")
+    fleet.ctl("snapshot", "restore", fleet.folder / "backup.snap", "--name", "n1", "--data-dir", fleet.folder / "n1")
+    return start_member(fleet)
+
+
+def as_client(fleet, name, *arguments, status=0):
+    files = [f"--{kind}-file={fleet.folder}/{name}/etcd.{kind}" for kind in ("ca", "cert", "key")]
+    return fleet.ctl("-C", f"https://{fleet.client_address}", *files, *arguments, status=status)
 
 
 def check_access(fleet):
@@ -39,25 +73,32 @@ def check_access(fleet):
     assert narrow(json.loads(member.ctl("-o", "json", "host", "list", "--enrolled")), recorded) == recorded
     assert "new disk" in member.ctl("host", "show", "n1")
 
-    def as_client(name, *arguments, status=0):
-        files = [f"--{kind}-file={fleet.folder}/{name}/etcd.{kind}" for kind in ("ca", "cert", "key")]
-        return fleet.ctl("-C", f"https://{CLIENT}", *files, *arguments, status=status)
+    assert as_client(fleet, "laptop", "get", "/config/app/value") == "bad\n"
+    assert as_client(fleet, "laptop", "v3", "get", "/config/app/value") == "/config/app/value\nbad\n"
+    as_client(fleet, "laptop", "set", "/config/app/value", "x", status=4)
+    assert "access is refused" in as_client(fleet, "stolen", "get", "/config/app/value", status=2)
 
-    assert as_client("laptop", "get", "/config/app/value") == "bad\n"
-    assert as_client("laptop", "v3", "get", "/config/app/value") == "/config/app/value\nbad\n"
-    as_client("laptop", "set", "/config/app/value", "x", status=4)
-    assert "access is refused" in as_client("stolen", "get", "/config/app/value", status=2)
+
+def read_json(member, path):
+    status, body = request(member.as_root(), "GET", path)
+    assert status == 200, body
+    return json.loads(body)
 
 
 def read_rollouts(member):
-    return json.loads(request(member.as_root(), "GET", "/v2/rollouts")[1])["rollouts"]
+    return read_json(member, "/v2/rollouts")["rollouts"]
+
+
+def raise_version(member):
+    member.ctl("cluster-version", "raise")
+    assert int(member.ctl("cluster-version")) > member.fleet.release.cluster_version
 
 
 def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
     recorded = json.loads((fleet.folder / "rollouts.json").read_text())["rollouts"]
     for is_raised in (False, True):
         member = start_member(fleet)
-        assert (member.ctl("cluster-version") != "4\n") == is_raised
+        assert (int(member.ctl("cluster-version")) > fleet.release.cluster_version) == is_raised
         check_access(fleet)
         assert narrow(read_rollouts(member), recorded) == recorded
         member.ctl("cluster-version", "raise")
@@ -65,9 +106,7 @@ def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
 
 
 def test_the_backup_is_restored(fleet):
-    shutil.rmtree(fleet.folder / "n1")
-    fleet.ctl("snapshot", "restore", fleet.folder / "backup.snap", "--name", "n1", "--data-dir", fleet.folder / "n1")
-    member = start_member(fleet)
+    member = restore_member(fleet)
     check_access(fleet)
     assert [[host["name"] for host in one["hosts"]] for one in read_rollouts(member)] == [["w1"], ["w1"]]
     fleet.restart_worker(Host(fleet, "w1"), None).wait_until_served()
@@ -78,7 +117,7 @@ def test_the_backup_is_restored(fleet):
 def test_hooks_repeat_nothing_and_roll_back_to_their_last_good_files(fleet, is_raised):
     member = start_member(fleet)
     if is_raised:
-        member.ctl("cluster-version", "raise")
+        raise_version(member)
     worker = fleet.restart_worker(Host(fleet, "w1"), None).wait_until_served()
     script = 'mount --bind . /mnt && exec "$0" -C "$1" hook run --all --dir /mnt/hooks.d --state-dir /mnt/hooks'
     etcdctl = fleet.programs / "etcdctl"
@@ -94,3 +133,75 @@ def test_hooks_repeat_nothing_and_roll_back_to_their_last_good_files(fleet, is_r
     expected.append("/mnt/rendered/plain.conf:bad again")
     wait_for(lambda: set(expected) <= set(commands.read_text().splitlines()), "both rollbacks")
     assert sorted(commands.read_text().splitlines()) == expected
+
+
+def check_history_and_revoked_key(fleet):
+    recorded = json.loads((fleet.folder / "history.json").read_text())
+    history = read_json(fleet.members[0], f"/v2/history?values=true&before={recorded['changes'][0]['id'] + 1}")
+    assert narrow(history, recorded) == recorded
+
+    assert as_client(fleet, "laptop", "get", "/config/web/value") == "second\n"
+    stolen = fleet.folder / "stolen"
+    files = ["--cacert", stolen / "etcd.ca", "--cert", stolen / "etcd.cert", "--key", stolen / "etcd.key"]
+    assert "revoked for good" in run("curl", "-sS", "--noproxy", "*", *files, f"https://{fleet.client_address}/v2/keys/config")
+
+
+def test_a_turn_a_halt_a_drain_and_a_reboot_survive_a_raise_and_a_restart(busy_fleet):
+    recorded = json.loads((busy_fleet.folder / "rollouts.json").read_text())
+    member = start_member(busy_fleet)
+
+    def check():
+        assert narrow(read_json(member, "/v2/rollouts"), recorded) == recorded
+        assert "w4" in member.ctl("reboot", "--status")
+        check_history_and_revoked_key(busy_fleet)
+
+    check()
+
+    # The coordinator records what it observes, and advises a release only for a silent host.
+    del recorded["revision"]
+    recorded["rollouts"][0]["hosts"][1]["overrideCommand"] = None
+    raise_version(member)
+    check()
+
+    member.stop()
+    start_member(busy_fleet)
+    check()
+
+
+@pytest.mark.parametrize("is_raised", [False, True])
+@pytest.mark.parametrize("open_data", [start_member, restore_member])
+def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_data, is_raised):
+    folder = busy_fleet.folder
+    commands = folder / "commands"
+    commands.touch()
+
+    def start_on(host, *arguments):
+        environment = os.environ | {"PATH": f"{busy_fleet.programs}:{os.environ['PATH']}"}
+        return busy_fleet.processes.start(f"{host}-{arguments[0]}", folder / "on", host, *arguments, env=environment)
+
+    member = open_data(busy_fleet)
+    if is_raised:
+        raise_version(member)
+    check_history_and_revoked_key(busy_fleet)
+
+    (folder / "w4.root/boot-id").write_text(f"{uuid.uuid4()}\n")
+    for host in ("w1", "w2", "w3", "w4"):
+        busy_fleet.restart_worker(Host(busy_fleet, host), None).wait_until_served()
+        start_on(host, "announce", f"/services/web/{host}", "up", "--ttl", "600")
+    for host in ("w1", "w2", "w3"):
+        start_on(host, "hook", "run", "--all", "--dir", "hooks.d")
+
+    assert start_on("w4", "reboot", "--finish").wait(TIMEOUT) == 0
+    assert "w4" not in member.ctl("reboot", "--status")
+    member.ctl("rollout", "wait", "/config/web")
+    assert commands.read_text() == "w2 web second\n"
+
+    member.ctl("host", "resume", "w3")
+    member.ctl("rollout", "wait", "/config/web")
+    assert read_rollouts(member)[1]["halt"]["host"] == "w1"
+
+    # Both hosts still have the files of the value that the undo brings back.
+    [bad_change] = [change for change in read_json(member, "/v2/history")["changes"] if change.get("message") == "db is bad"]
+    member.ctl("undo", str(bad_change["id"]), "--wait")
+    assert member.ctl("v3", "get", "/config/db/value") == "/config/db/value\nfirst\n"
+    assert commands.read_text() == "w2 web second\nw3 web second\n"

@@ -95,6 +95,9 @@ pub(crate) struct ListedHalt {
     pub(crate) time: Option<u64>,
     pub(crate) step: Option<String>,
     pub(crate) output: Option<String>,
+    /// Whether it has output that the caller may not read.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
     /// Whether its host has passed with another hook file, and only hosts with the earlier one are halted.

@@ -249,5 +249,6 @@ fn list_halt(group: &Group, halt: &Halt) -> ListedHalt {
         is_proven: halt.hook.trust.is_trusted(),
         is_of_file: halt.is_of_file,
         resume_command: format_resume(group),
+        is_output_withheld: false,
     }
 }

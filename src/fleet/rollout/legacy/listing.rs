@@ -102,6 +102,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
             is_proven: detail.is_some_and(|one| one.trust.is_trusted()),
             is_of_file: detail.is_some_and(|one| one.is_of_file),
             resume_command: format_resume(group),
+            is_output_withheld: false,
         })
     };
     let hosts = rollout.hosts.iter().map(|(name, host)| ListedHost {

@@ -140,7 +140,7 @@ impl Backup {
 
     /// Returns whether a hook with `rollout` is registered in it.
     pub(crate) fn has_rollouts(&self) -> bool {
-        !self.store.records().rollouts.is_empty()
+        !self.store.records().list_rollouts().is_empty()
     }
 
     /// Its tree as a server would have shown it when the backup was made.

@@ -119,11 +119,7 @@ fn find_delay(store: &Store, name: &str) -> Option<&'static str> {
     let notes = store.peek(&format!("{DIRECTORY}/hosts"));
     let notes = notes.map(|found| found.listing(false, store.clock()).nodes);
     let mut holders = (notes.into_iter().flatten()).filter_map(|one| Note::parse(&one.node.value?));
-    if holders.any(|note| note.name == name)
-        || records
-            .drains
-            .contains_key(&(name.to_owned(), Cause::Reboot))
-    {
+    if holders.any(|note| note.name == name) || records.find_drain(name, Cause::Reboot).is_some() {
         Some("it holds the reboot lock; restart etcd once that is released")
     } else if !store.has_rule() && records.has_host(name) {
         Some(

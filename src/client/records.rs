@@ -159,6 +159,58 @@ impl Client {
         .await
     }
 
+    /// Asks once for an operator's drain of a host, or of this one. The verdict is `Accepted` or `Wait`, and the blocker is
+    /// a warning or the cause of the wait.
+    pub(crate) async fn ask_drain(
+        &self,
+        host: Option<&str>,
+        reason: &str,
+        is_forced: bool,
+    ) -> Result<Response, RecordError> {
+        let mode = if is_forced { "force" } else { "try" };
+        let path = host.map_or_else(|| "/v2/self/drain".to_owned(), format_drain_path);
+        let mut order = DrainOrder {
+            cause: Cause::Operator,
+            reason: Some(reason.to_owned()),
+            queue: None,
+            seen: Some(0),
+        };
+
+        for _ in 0..ATTEMPTS_MAX {
+            let request = Request::json(Method::PUT, &format!("{path}?mode={mode}"), &order);
+            let response: Response = match host {
+                Some(_) => parse(&self.send(&request).await?)?,
+                None => self.send_as_host(&request).await?,
+            };
+            if response.verdict != Verdict::Outdated {
+                return Ok(response);
+            }
+            order.seen = Some(response.revision);
+        }
+        Err(contended())
+    }
+
+    /// Lets a host make the change that it waits for, whatever that takes down. Without a group, this covers all its
+    /// waiting hooks and its queued reboot. Needs root and cluster version 6.
+    pub(crate) async fn override_wait(
+        &self,
+        host: &str,
+        group: Option<&Group>,
+    ) -> Result<Response, RecordError> {
+        let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
+        let order = serde_json::json!({"group": group});
+        let request = Request::json(Method::POST, &format!("/v2/hosts/{name}/override"), &order);
+
+        let response = self.send(&request).await?;
+        if response.status == 404 && response.is_oxetcd {
+            return Err(RecordError::Unsupported(format!(
+                "{} runs a release without overrides: upgrade all members, then see etcdctl cluster-version",
+                response.member
+            )));
+        }
+        parse(&response)
+    }
+
     /// Asks for room to reboot, which drains this host. Below cluster version 5 there always is room.
     pub(crate) async fn ask_reboot(
         &self,

@@ -28,8 +28,11 @@ impl ClusterVersion {
     /// Final revocation, the dates and lifetimes of enrolments, one space of host names, and roles that name the caller.
     pub(crate) const V5: Self = Self(5);
 
+    /// The coordinator: the leader decides on rollouts, drains and reboots, and the log holds only the resulting records.
+    pub(crate) const V6: Self = Self(6);
+
     /// The highest version that this program supports.
-    pub(crate) const LATEST: Self = Self::V5;
+    pub(crate) const LATEST: Self = Self::V6;
 
     /// Returns the version with this number, if this program supports it.
     pub(crate) fn supported(number: u64) -> Option<Self> {

@@ -143,12 +143,9 @@ impl ApiState {
         administration: Administration,
         policy: ConnectionPolicy,
     ) -> Arc<Self> {
-        Self::with_service(
-            Service::new(handle, V3Limits::default()),
-            member,
-            administration,
-            policy,
-        )
+        let service = Service::new(handle, V3Limits::default());
+        service.connect_coordinator(&administration);
+        Self::with_service(service, member, administration, policy)
     }
 
     /// Creates the state as [`ApiState::new`] does, with a service that has other limits.
@@ -270,7 +267,10 @@ impl ApiState {
                 Box::pin(v2::records::handle(self, route, (source, &caller), request)).await
             }
             Route::Fleet if request.method() == Method::PUT => {
-                Box::pin(v2::fleet::store(self, source, request)).await
+                Box::pin(v2::fleet::store(self, port, source, request)).await
+            }
+            Route::Followers => {
+                Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
             }
             Route::Templates => Box::pin(v2::fleet::list_templates(self, &caller)).await,
             Route::Fleet => Box::pin(v2::fleet::view(self, &caller)).await,
@@ -410,6 +410,7 @@ impl ApiState {
                 | Route::Records(_)
                 | Route::History(_)
                 | Route::Fleet
+                | Route::Followers
         );
         let denied = match caller {
             Ok(caller)

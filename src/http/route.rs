@@ -13,7 +13,7 @@ use super::v2::params::{Rejection, percent_decode};
 use super::v2::records::RecordRoute;
 use crate::access::Need;
 use crate::cluster::MemberId;
-use crate::fleet::report::{FLEET_PATH, TEMPLATES_PATH};
+use crate::fleet::report::{FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH};
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
 use crate::membership::enrolment::ENROLMENT_PATH;
 use crate::store::count_names;
@@ -67,6 +67,8 @@ pub(super) enum Route<'a> {
     Fleet,
     /// The keys that hooks use as templates.
     Templates,
+    /// The followers that have not applied a change of an announcement.
+    Followers,
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -148,6 +150,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         ENROLMENT_PATH => Some(Route::Enrolment),
         FLEET_PATH => Some(Route::Fleet),
         TEMPLATES_PATH => Some(Route::Templates),
+        FOLLOWERS_PATH => Some(Route::Followers),
         "/v2/txn" => Some(Route::Transaction),
         "/v2/snapshot" => Some(Route::Backup),
         "/v2/alarms" => Some(Route::Alarms),
@@ -225,7 +228,7 @@ impl Route<'_> {
         Some(match self {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
             Self::Records(route) => return route.need(reads),
-            Self::Templates => return None,
+            Self::Templates | Self::Followers => return None,
             Self::History(route) => return route.need(),
             Self::Fleet if reads => return None,
             Self::Version
@@ -313,6 +316,7 @@ impl Route<'_> {
             | Self::Console(_)
             | Self::ConsoleStatus
             | Self::Templates
+            | Self::Followers
             | Self::Takeover
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {
                 (reads, "GET, HEAD, OPTIONS")

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::AdmissionPolicy;
 use super::client::send_to_leader;
+use super::coordination::CoordinatorAccess;
 use super::reports::Reports;
 use super::requests::AdminRequest;
 use crate::cluster::reconfiguration::MemberChange;
@@ -38,6 +39,7 @@ pub struct Administration {
     /// Whether this member accepts a proof for joining that also counts with access control.
     accepts_proof: bool,
     pub(crate) reports: Arc<Reports>,
+    pub(super) coordinator: Arc<CoordinatorAccess>,
 }
 
 /// The member that carries out a request.
@@ -56,6 +58,7 @@ impl Administration {
             settings: Arc::default(),
             is_etcd3: false,
             accepts_proof: true,
+            coordinator: Arc::default(),
         }
     }
 
@@ -152,6 +155,7 @@ impl Administration {
     }
 
     async fn remove_member(&self, id: MemberId, is_forwarded: bool) -> Result<(), Refusal> {
+        let removed = self.find_member(|member| member.id == id);
         let attempt = || async {
             // An earlier attempt may have removed it without a response.
             let Some(member) = self.find_member(|member| member.id == id) else {
@@ -172,6 +176,10 @@ impl Administration {
         };
         self.retry(is_forwarded, attempt).await?;
         self.wait_until_applied().await;
+
+        if !is_forwarded && let Some(member) = removed {
+            Box::pin(self.release_removed_host(member.name)).await;
+        }
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use tracing::{info, warn};
 use super::admin::Administration;
 use super::admission_policy::{AdmissionPolicy, is_loopback};
 use super::api;
+use super::coordination::COORDINATE;
 use super::join::Membership;
 use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
@@ -247,8 +248,11 @@ impl Answers {
         {
             return Ok(handle(&presence).to_string().into());
         }
+        if let [COORDINATE, json @ ..] = &request.body[..] {
+            return self.administration.handle_fleet_request(json).await;
+        }
         if let [READ_REPORTS, json @ ..] = &request.body[..] {
-            return self.administration.reports.respond(json);
+            return self.administration.reports.respond(json).await;
         }
         match AdminRequest::decode(&request.body)? {
             AdminRequest::Remove(name) => {

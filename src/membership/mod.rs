@@ -9,6 +9,7 @@
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
 //! - `enrolment`: the JSON with which hosts are enrolled and listed. `presence`: their check-ins, on the way to the leader.
+//! - `coordination`: requests about rollouts, drains and reboots, on the way to the leader.
 //! - `reports`: the reports of hosts, and their exchange between members.
 //! - [`status`]: the status of one member, and how another member requests it.
 
@@ -18,6 +19,7 @@ pub mod admission_policy;
 pub mod answer;
 pub mod api;
 pub mod client;
+pub(crate) mod coordination;
 pub(crate) mod enrolment;
 pub mod join;
 pub mod members_file;

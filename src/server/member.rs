@@ -141,6 +141,7 @@ impl Member {
             .with_policy(&policy);
         let for_hosts = (managed.as_ref()).map(|own| (own.tls.clone(), administration.clone()));
         let service = Service::with_tls(handle.clone(), config.etcd3.limits, for_hosts);
+        service.connect_coordinator(&administration);
         let answers = Answers::new(
             local.clone(),
             membership.clone(),
@@ -177,6 +178,7 @@ impl Member {
         tasks.spawn(service.clone().follow_withdrawals());
         tasks.spawn(service.clone().keep_evicting());
         tasks.spawn(service.clone().follow_returns(reports));
+        tasks.spawn(service.clone().run_coordinator());
         tasks.spawn(service.clone().serve_turn_watches());
         tasks.spawn(service.clone().relay_check_ins());
         tasks.spawn(service.clone().record_uses());

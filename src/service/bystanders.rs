@@ -30,16 +30,15 @@ impl Bystanders {
         if request.seen == 0 {
             own.rollouts.remove(&group);
         }
-        let halt = match (&request.step, store.records().rollouts.get(&group)) {
-            (
-                RolloutStep::Ask {
-                    view,
-                    is_retry: false,
-                    ..
-                },
-                Some(rollout),
-            ) => rollout.find_halt(&host, view),
-            _ => None,
+        let halt = if let RolloutStep::Ask {
+            view,
+            is_retry: false,
+            ..
+        } = &request.step
+        {
+            store.records().find_halt(&group, &host, view)
+        } else {
+            None
         };
         let verdict = match halt {
             Some(halt) => Verdict::Wait(halt),

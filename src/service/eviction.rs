@@ -8,6 +8,7 @@ use tracing::{info, warn};
 
 use super::Service;
 use super::bystanders::is_bystander;
+use super::drains::DrainMode;
 use super::records::RecordError;
 use crate::consensus::Role;
 use crate::fleet::report::view::{RebootHolder, View};
@@ -42,7 +43,8 @@ impl Service {
                 seen: None,
                 queue: None,
             };
-            self.drain(name.to_owned(), end, None).await?;
+            self.drain(name.to_owned(), end, DrainMode::Wait, None)
+                .await?;
         }
         Ok(())
     }
@@ -68,18 +70,24 @@ impl Service {
 
     async fn sweep(&self) -> Result<(), RecordError> {
         let store = self.applied().store.clone();
-        let (seen, mut changes, mut revoked) =
-            (store.records().revision, Vec::new(), BTreeSet::new());
-        for (group, rollout) in &store.records().rollouts {
-            let halt = rollout.halt.as_ref().filter(|halt| halt.ended.is_none());
-            let mut hosts = rollout.hosts.iter();
-            if halt.is_some_and(|halt| is_bystander(&store, &halt.host))
-                && hosts.all(|(name, one)| !one.phase.is_failure() || is_bystander(&store, name))
+        let records = store.records();
+        let seen = records.revision();
+        let mut changes = Vec::new();
+        let mut revoked = BTreeSet::new();
+
+        for group in records.list_rollouts() {
+            let hooks = records.list_hooks(group);
+            if records
+                .find_halting_host(group)
+                .is_some_and(|host| is_bystander(&store, host))
+                && hooks
+                    .iter()
+                    .all(|(host, hook)| !hook.has_failed || is_bystander(&store, host))
             {
                 let group = group.clone();
                 changes.push(Change::Resume { group, seen });
             }
-            for host in rollout.hosts.keys() {
+            for (host, _) in hooks {
                 if is_revoked(&store, host) {
                     revoked.insert(host.clone());
                 } else if is_bystander(&store, host) {
@@ -99,9 +107,9 @@ impl Service {
                 }
             }
         }
-        let records = store.records();
-        let absent = records.absences.keys().chain(records.reboots.keys());
-        revoked.extend(absent.filter(|host| is_revoked(&store, host)).cloned());
+
+        let awaited = records.list_awaited_hosts().into_iter();
+        revoked.extend(awaited.filter(|host| is_revoked(&store, host)).cloned());
         changes.extend(revoked.into_iter().map(Change::Forget));
         for change in &changes {
             self.change_records(change).await?;

@@ -9,7 +9,9 @@
 //! - `last_use`: the time at which each enrolled key was last connected.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `records`: rollouts and drains. `bystanders`: the clients that take no part in them. `reboot_lock`: its holders.
+//! - `drains`: the requests that begin and end them. `coordination`: the decisions of the leader, from cluster version 6 on.
 //! - `rollout_rights`: who may see a rollout. `turn_watch`: waiting for a turn. `returns`: the end of a host's time out.
+//! - `observations`: the reports as the coordinator sees them. `followers`: waiting for them. `output`: that of failed steps.
 //! - `names`: hosts that share a name. `eviction`: what a forgotten or revoked host loses.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
@@ -17,12 +19,17 @@
 mod admin;
 mod bystanders;
 mod clients;
+mod coordination;
+pub(crate) mod drains;
 mod eviction;
+mod followers;
 pub(crate) mod history;
 pub(crate) mod hosts;
 mod kv;
 mod last_use;
 pub(crate) mod names;
+mod observations;
+mod output;
 pub(crate) mod passwords;
 mod reboot_lock;
 pub(crate) mod records;
@@ -35,7 +42,7 @@ pub(crate) mod v3;
 mod watch;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, RwLockReadGuard};
+use std::sync::{Arc, OnceLock, RwLockReadGuard};
 use std::time::Duration;
 
 pub(crate) use rights::Scope;
@@ -63,6 +70,7 @@ pub(crate) struct Service {
     /// Held by the request that polls for a change of the drains.
     drain_poller: tokio::sync::Mutex<()>,
     bystanders: bystanders::Bystanders,
+    coordination: OnceLock<coordination::Coordination>,
     turn_watchers: turn_watch::TurnWatchers,
     /// None without `-tls managed`.
     registrar: Option<hosts::Registrar>,
@@ -134,6 +142,7 @@ impl Service {
             watches: AtomicU64::new(0),
             drain_poller: tokio::sync::Mutex::default(),
             bystanders: bystanders::Bystanders::default(),
+            coordination: OnceLock::new(),
             turn_watchers: turn_watch::TurnWatchers::default(),
             tokens: v3::Tokens::new(limits.token_ttl),
             passwords: passwords::Passwords::default(),
@@ -148,6 +157,11 @@ impl Service {
     /// Returns whether access control is enabled.
     pub(crate) fn has_access_control(&self) -> bool {
         self.applied().store.access().enabled
+    }
+
+    /// Returns whether the cluster issues its own certificates.
+    pub(crate) fn has_managed_tls(&self) -> bool {
+        self.registrar.is_some()
     }
 
     /// Returns the current users and roles.

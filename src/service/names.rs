@@ -69,11 +69,11 @@ pub(super) async fn fence_copies(
     if store.has_member_named(name) {
         return Ok(None);
     }
-    if request.seen > records.revision {
+    if request.seen > records.revision() {
         return Ok(Some(Verdict::Outdated));
     }
     reports.hear(name, host.instance);
-    let own = (records.rollouts.get(group)).and_then(|rollout| rollout.hosts.get(name));
+    let own = records.find_hook(group, name);
     let condition = match request.step {
         RolloutStep::Ask { condition, .. } => Some(condition),
         RolloutStep::Applied { .. }
@@ -81,8 +81,8 @@ pub(super) async fn fence_copies(
         | RolloutStep::Unable { .. }
         | RolloutStep::Leave => None,
     };
-    let is_untied = host.instance.is_none()
-        || own.is_some_and(|own| own.turn.is_some() && own.holder.is_none());
+    let is_untied =
+        host.instance.is_none() || own.is_some_and(|own| own.has_turn && own.holder.is_none());
     let is_working_copy = condition == Some(Condition::Working) && reports.is_contested(name);
     if is_untied && is_working_copy {
         return Err(Refusal::Copied(name.clone()));

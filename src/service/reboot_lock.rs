@@ -31,12 +31,6 @@ impl Service {
         named.collect()
     }
 
-    pub(super) fn holds_reboot_lock(&self, host: &str) -> bool {
-        let store = self.applied().store.clone();
-        let mut holders = read_locks(&store).flat_map(|lock| lock.holders);
-        holders.any(|holder| holder.host.as_deref() == Some(host))
-    }
-
     /// Removes the holders that `is_meant` selects. Returns whether there were any.
     pub(super) async fn free_reboot_lock(
         &self,
@@ -127,6 +121,11 @@ impl Lock {
             otherwise: Vec::new(),
         }))
     }
+}
+
+pub(super) fn holds_reboot_lock(store: &Store, host: &str) -> bool {
+    let mut holders = read_locks(store).flat_map(|lock| lock.holders);
+    holders.any(|holder| holder.host.as_deref() == Some(host))
 }
 
 /// Reads all locks. That of the default group is last, since a holder's note is removed with it.

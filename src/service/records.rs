@@ -1,33 +1,29 @@
 //! Rollouts and drains. The callers of [`Service::change_records`] for an operator need
-//! [`Need::ChangeCluster`], which is checked when they are identified.
+//! `Need::ChangeCluster`, which is checked when they are identified.
 
 use std::time::Duration;
 
 use super::bystanders::is_bystander;
+use super::coordination::Committed;
 use super::names::{OwnHost, fence_copies};
-use super::returns::list_services;
+use super::output::divert_output;
 use super::rollout_rights::{
     check_gap, list_visible, may_follow, may_read_all, may_read_drains, to_trust,
 };
 use super::{Refused, Service, unix_time};
-use crate::access::{Need, Principal};
+use crate::access::Principal;
 use crate::api::Api;
-use crate::fleet::rollout::legacy::TurnQueue;
 use crate::fleet::rollout::{
-    Cause, Change, DrainOrder, Gap, Group, HookFacts, HostDrains, HostStep, OUTPUT_BYTES_MAX,
-    Obstacle, Overview, OwnRecords, QueuePlace, REBOOT_LOCK, RebootRequest, Refusal, Response,
-    RolloutQuery, RolloutStep, StepOrigin, Verdict, View, to_service_keys,
+    Change, FleetRequest, Gap, Group, HookFacts, HostDrains, HostStep, Obstacle, Overview,
+    OwnRecords, QueuePlace, Refusal, Response, RolloutQuery, RolloutStep, StepOrigin, Verdict,
+    View, to_service_keys,
 };
-use crate::host::stderr::escape_controls;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 use crate::store::codec::encode_record_change;
 
 /// The longest time between a change of the drains and the response to those who wait for one.
 const DRAIN_DELAY: Duration = Duration::from_millis(100);
-
-/// The longest delay of a drain for the latest report of its host. The leader adds the services that it has missed.
-const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The failure of an operation on the records.
 #[derive(Debug, thiserror::Error)]
@@ -36,6 +32,19 @@ pub(crate) enum RecordError {
     Denied,
     #[error(transparent)]
     Refused(#[from] Refusal),
+    #[error(
+        "overrides need cluster version 6: upgrade all members, then see etcdctl cluster-version"
+    )]
+    NoCoordinator,
+    /// The coordinator has refused a malformed request.
+    #[error("{0}")]
+    Invalid(String),
+    /// The state of the fleet does not allow the request.
+    #[error("{0}")]
+    Conflict(String),
+    /// The same, but the sender should keep trying.
+    #[error("{0}")]
+    Postponed(String),
     #[error("cannot free the reboot lock: {0}; repeat the command")]
     RebootLock(String),
     #[error("cluster unavailable: {0:?}")]
@@ -122,7 +131,7 @@ impl Service {
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
-            !(records.drained.max(1)..=records.revision).contains(&after)
+            !(records.drain_revision().max(1)..=records.revision()).contains(&after)
                 || applied.raft_status.leader.is_none()
         };
         if !has_ended() {
@@ -194,10 +203,13 @@ impl Service {
             (host.instance, request.hook) = (None, None);
         }
         if is_failure || matches!(request.step, RolloutStep::Ask { .. }) {
-            services.extend(list_services(reports, &host.name, false));
+            services.extend(self.list_reported_services(reports, &host.name, false));
         }
         let (has_rule, recursive) = (request.hook.is_some(), request.recursive);
         let fenced = fence_copies(&store, reports, &host, (&group, &request)).await?;
+
+        // Keep command output out of the log, because it may contain secrets.
+        divert_output(&store, caller, reports, &host.name, &group, &mut request);
         let change = Change::Step {
             group: group.clone(),
             host: host.name.clone(),
@@ -208,7 +220,7 @@ impl Service {
                 .then(|| to_origin(&store, caller, &services)),
         };
         let mut response = match fenced {
-            Some(verdict) => Response::new(store.records().revision, verdict),
+            Some(verdict) => Response::new(store.records().revision(), verdict),
             None => self.change_records(&change).await?,
         };
         if has_rule {
@@ -223,7 +235,7 @@ impl Service {
     }
 
     /// Adds the news for a hook or a reboot, with the last good state if the caller may read all keys.
-    fn add_news(
+    pub(super) fn add_news(
         &self,
         response: &mut Response,
         host: &str,
@@ -232,8 +244,9 @@ impl Service {
     ) {
         let store = self.applied().store.clone();
         let records = store.records();
-        let mut news =
-            TurnQueue::new(records, &|below| store.list_announced(below)).news(host, group);
+        let mut news = records
+            .to_queue(&|below| store.list_announced(below))
+            .news(host, group);
         // The records may have changed since the verdict, and the host's next watch must report that.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
@@ -241,8 +254,7 @@ impl Service {
             news.place = QueuePlace::behind(obstacle);
         }
         if news.place == QueuePlace::Halted && reads_all {
-            let rollout = group.and_then(|group| records.rollouts.get(group));
-            let good = rollout.and_then(|rollout| rollout.find_last_good(rollout.hosts.get(host)?));
+            let good = group.and_then(|group| records.find_last_good(group, host));
             news.last_good = good.map(|view| View {
                 content: String::new(),
                 ..view.clone()
@@ -251,87 +263,34 @@ impl Service {
         response.news = Some(news);
     }
 
-    /// Begins or ends a drain of the caller's own host. Only that of a reboot needs less than root.
-    pub(crate) async fn drain_own_host(
-        &self,
-        caller: &Principal,
-        reports: &Reports,
-        host: String,
-        order: DrainOrder,
-    ) -> Result<Response, RecordError> {
-        let store = self.read_latest().await?;
-        let may = |need, key| store.access().allows(caller, need, key);
-        let may_reboot = matches!(caller, Principal::Host(_)) || may(Need::Write, REBOOT_LOCK);
-        let is_allowed = order.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
-        if !is_allowed || !store.hosts().admits(caller) {
-            return Err(RecordError::Denied);
-        }
-        // Copies that share a machine id would all take the reboot lock for their own.
-        let is_reboot = order.cause == Cause::Reboot && order.reason.is_some();
-        if is_reboot && !store.has_member_named(&host) && reports.is_contested(&host) {
-            return Err(Refusal::Copied(host).into());
-        }
-        let Some(queue) = order
-            .queue
-            .as_ref()
-            .filter(|_| order.cause == Cause::Reboot)
-        else {
-            let reports = to_trust(&store, caller).is_trusted().then_some(reports);
-            return self.drain(host, order, reports).await;
-        };
-        let mut services = list_services(reports, &host, false);
-        services.extend_from_slice(&queue.services);
-        let change = Change::Reboot(RebootRequest {
-            host: host.clone(),
-            reason: order.reason,
-            seen: order.seen.unwrap_or_else(|| self.records_revision()),
-            is_overdue: queue.is_overdue,
-            origin: to_origin(&store, caller, &services),
-        });
-        let mut response = self.change_records(&change).await?;
-        self.add_news(&mut response, &host, None, false);
-        Ok(response)
-    }
-
     /// Ends all that a host holds up. Returns whether there was anything.
     pub(crate) async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
         let store = self.read_latest().await?;
-        let (host, seen) = (host.to_owned(), store.records().revision);
+        let (host, seen) = (host.to_owned(), store.records().revision());
         let change = Change::ReleaseHost { host, seen };
-        self.change_records(&change).await?;
-        Ok(store.try_record_change(&change)?.0.revision != seen)
+        Ok(self.commit_change(&change).await?.has_changed)
     }
 
-    /// Begins or ends a drain. With `reports`, which have its services, the host counts as drained or out for others.
-    pub(crate) async fn drain(
+    /// Lets a host make the change or the reboot that it waits for, whatever that takes down.
+    pub(crate) async fn override_wait(
         &self,
-        host: String,
-        order: DrainOrder,
-        reports: Option<&Reports>,
+        host: &str,
+        group: Option<Group>,
     ) -> Result<Response, RecordError> {
-        let reports = reports.filter(|_| self.applied().store.has_rule());
-        let is_operator = order.cause == Cause::Operator;
-        if let Some(reports) = reports.filter(|_| is_operator && order.reason.is_some()) {
-            let _ = tokio::time::timeout(GATHER_TIMEOUT, reports.gather()).await;
+        if !self.applied().store.has_coordinator() {
+            return Err(RecordError::NoCoordinator);
         }
-        let change = Change::Drain {
-            services: reports.map(|reports| list_services(reports, &host, is_operator)),
-            host,
-            cause: order.cause,
-            reason: order.reason,
-            seen: order.seen.unwrap_or_else(|| self.records_revision()),
+
+        let request = FleetRequest::Override {
+            host: host.to_owned(),
+            group,
         };
-        self.change_records(&change).await
+        Ok(self.coordinate(&request).await?.response)
     }
 
-    /// Removes the registrations and drains of a host. Returns whether it had any.
+    /// Removes the registrations, drains and instances of a host. Returns whether it had any.
     pub(super) async fn forget_records(&self, host: &str) -> Result<bool, RecordError> {
-        let records = self.applied().store.records().clone();
-        let own = records.own(host);
-        let has_records = !own.rollouts.is_empty()
-            || !own.drains.is_empty()
-            || records.absences.contains_key(host)
-            || records.reboots.contains_key(host);
+        let has_records = self.applied().store.records().has_host(host);
         if has_records {
             self.change_records(&Change::Forget(host.to_owned()))
                 .await?;
@@ -341,27 +300,57 @@ impl Service {
 
     /// Returns the revision of the records as this member has applied them.
     pub(crate) fn records_revision(&self) -> u64 {
-        self.applied().store.records().revision
+        self.applied().store.records().revision()
     }
 
-    /// Commits a change, after a barrier. One that has no effect on this member's records does not reach the log.
+    /// Commits a change, after a barrier. One that has no effect does not reach the log.
     pub(crate) async fn change_records(&self, change: &Change) -> Result<Response, RecordError> {
+        Ok(self.commit_change(change).await?.response)
+    }
+
+    async fn commit_change(&self, change: &Change) -> Result<Committed, RecordError> {
+        if let Some(committed) = self.commit_legacy_change(change).await? {
+            return Ok(committed);
+        }
+        self.coordinate(&FleetRequest::Change(Box::new(change.clone())))
+            .await
+    }
+
+    /// Writes the change itself to the log. Returns none if the cluster has a coordinator, or has got one meanwhile.
+    async fn commit_legacy_change(
+        &self,
+        change: &Change,
+    ) -> Result<Option<Committed>, RecordError> {
         let store = self.applied().store.clone();
-        let revision = store.records().revision;
+        if store.has_coordinator() {
+            return Ok(None);
+        }
+
+        let revision = store.records().revision();
         let (trial, verdict) = store.try_record_change(change)?;
         drop(store);
         if trial.revision == revision {
-            return Ok(Response::new(revision, verdict));
+            return Ok(Some(Committed {
+                response: Response::new(revision, verdict),
+                has_changed: false,
+            }));
         }
+
         let written = self.handle.write_encoded(encode_record_change(change));
-        // The next attempt finds the reason for a refusal without a write.
-        let verdict = (written.await?.result).map_or(Verdict::Outdated, |_| Verdict::Accepted);
-        let revision = self.records_revision();
-        Ok(Response::new(revision, verdict))
+        let verdict = match written.await?.result {
+            Ok(_) => Verdict::Accepted,
+            Err(_) if self.applied().store.has_coordinator() => return Ok(None),
+            // The next attempt finds the reason for a refusal without a write.
+            Err(_) => Verdict::Outdated,
+        };
+        Ok(Some(Committed {
+            response: Response::new(self.records_revision(), verdict),
+            has_changed: true,
+        }))
     }
 
     /// Returns a clone of the store with all that is committed, if it has records.
-    async fn read_latest(&self) -> Result<Store, RecordError> {
+    pub(super) async fn read_latest(&self) -> Result<Store, RecordError> {
         self.barrier().await?;
         let store = self.applied().store.clone();
         store.check_records()?;
@@ -369,7 +358,7 @@ impl Service {
     }
 }
 
-fn to_origin(store: &Store, caller: &Principal, services: &[String]) -> StepOrigin {
+pub(super) fn to_origin(store: &Store, caller: &Principal, services: &[String]) -> StepOrigin {
     StepOrigin {
         time: unix_time(),
         trust: to_trust(store, caller),
@@ -383,11 +372,5 @@ fn normalize(hook: &mut HookFacts, group: &Group) -> Vec<String> {
     hook.keys.sort();
     hook.keys.dedup();
     super::templates::bound_source_keys(&mut hook.source_keys);
-    let output = escape_controls(&hook.output);
-    let mut starts = output.len().saturating_sub(OUTPUT_BYTES_MAX)..=output.len();
-    hook.output = starts
-        .find_map(|at| output.get(at..))
-        .unwrap_or_default()
-        .to_owned();
     std::mem::take(&mut hook.services)
 }

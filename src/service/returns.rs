@@ -1,11 +1,12 @@
 //! The end of a host's time out after a drain or a reboot. The leader tells it from the reports and the reboot lock, so it
-//! needs no agent on that host.
+//! needs no agent on that host. From cluster version 6 on, the coordinator does this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Service;
+use super::reboot_lock::holds_reboot_lock;
 use crate::consensus::Role;
 use crate::fleet::report::{ANNOUNCED, Item, NOT_RUNNING};
 use crate::fleet::rollout::{Cause, Change, to_service_keys};
@@ -17,18 +18,21 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
-    /// Records, while this member leads, the services of drained hosts and the return of the others. Never returns.
+    /// Records, while this member leads, the services of drained hosts and the return of the others. Ends at version 6.
     pub(crate) async fn follow_returns(self: Arc<Self>, reports: Arc<Reports>) {
         let mut unlocked = BTreeMap::new();
-        loop {
+        while !self.applied().store.has_coordinator() {
             tokio::time::sleep(INTERVAL).await;
-            let records = {
+            let store = {
                 let applied = self.applied();
                 let is_due = applied.raft_status.role == Role::Leader && applied.store.has_rule();
-                is_due.then(|| applied.store.records().clone())
+                is_due.then(|| applied.store.clone())
             };
             let (earlier, mut changes) = (std::mem::take(&mut unlocked), Vec::new());
-            let Some(records) = records else {
+            let Some(store) = store else {
+                continue;
+            };
+            let Some(records) = store.records().legacy() else {
                 continue;
             };
             for (host, _) in records.drains.keys() {
@@ -38,7 +42,7 @@ impl Service {
             let mut has_gathered = false;
             for (host, absence) in &records.absences {
                 let is_reboot = absence.cause == Cause::Reboot;
-                if !records.can_return(host) || is_reboot && self.holds_reboot_lock(host) {
+                if !records.can_return(host) || is_reboot && holds_reboot_lock(&store, host) {
                     continue;
                 }
                 let since = earlier

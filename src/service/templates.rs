@@ -48,10 +48,10 @@ impl Service {
                 }
             }
         }
-        for (group, rollout) in &store.records().rollouts {
-            for (host, own) in &rollout.hosts {
-                if !store.access().enabled || own.standing.trust == StepTrust::Proven {
-                    for label in &own.standing.source_keys {
+        for group in store.records().list_rollouts() {
+            for (host, own) in store.records().list_hooks(group) {
+                if !store.access().enabled || own.trust == StepTrust::Proven {
+                    for label in own.source_keys {
                         uses.entry(label.as_str()).or_insert((&group.hook, host));
                     }
                 }

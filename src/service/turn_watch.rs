@@ -7,8 +7,8 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::Service;
-use crate::fleet::rollout::legacy::TurnQueue;
 use crate::fleet::rollout::{Obstacle, QueuePlace, TurnNews, TurnWatch};
+use crate::store::FleetQueue;
 
 /// The shortest time between two evaluations. Each costs in proportion to the hosts, so a burst of steps shares one.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
@@ -41,7 +41,7 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    fn update(&mut self, queue: &TurnQueue<'_>, now: Instant) {
+    fn update(&mut self, queue: &FleetQueue<'_>, now: Instant) {
         let (group, known) = (self.watch.group.as_ref(), &self.watch.known);
         let (mut news, earlier) = (queue.news(&self.host, group), self.preceded.take());
         if news.place == QueuePlace::Preceded
@@ -111,7 +111,8 @@ impl Service {
         // The store is read after the lock, so that it is no older than what any watcher knows.
         let store = self.applied().store.clone();
         let announced = |directory: &str| store.list_announced(directory);
-        let (queue, now) = (TurnQueue::new(store.records(), &announced), Instant::now());
+        let queue = store.records().to_queue(&announced);
+        let now = Instant::now();
         all.iter_mut().for_each(|one| one.update(&queue, now));
         !queue.is_empty()
     }

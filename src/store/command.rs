@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::audit::AdminAction;
 use super::{AlarmChange, ClusterTime, Content, HistoryCommand, Path, Transaction, WallTime, mvcc};
 use crate::access::hosts::HostChange;
 use crate::access::{Author, Change};
 use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
+use crate::fleet::rollout::state::RecordUpdate;
 
 /// The condition of a compare command; a field that is absent matches any file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -304,7 +306,13 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: HostChange,
     },
-    /// A change of the rollouts or drains.
+    /// The records that result from a decision of the coordinator.
+    Decision {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        decision: Box<FleetDecision>,
+    },
+    /// A change of the rollouts or drains, below cluster version 6.
     Records {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -338,6 +346,7 @@ impl LogEntry {
             | Self::Permits { id, .. }
             | Self::Hosts { id, .. }
             | Self::Records { id, .. }
+            | Self::Decision { id, .. }
             | Self::History { id, .. }
             | Self::ClientUrls { id, .. } => *id,
             Self::Authored { entry, .. } => entry.id(),
@@ -351,6 +360,18 @@ impl LogEntry {
         }
         (None, self)
     }
+}
+
+/// The command that stores a decision of the coordinator. It has no effect unless all its conditions hold.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FleetDecision {
+    /// The term of the leader that has decided, which must be the term of the entry.
+    pub(crate) term: u64,
+    /// The keys that must have a TTL or a lease, in either keyspace and without a leading slash.
+    pub(crate) required_announcements: Vec<String>,
+    pub(crate) update: RecordUpdate,
+    /// The record for the history, if the entry has an author.
+    pub(crate) action: Option<AdminAction>,
 }
 
 /// The command that raises the cluster version.

@@ -9,6 +9,7 @@
 //! - `watch`: the event history, and the watchers of an event.
 //! - `mvcc`: the second keyspace, that of the v3 API.
 //! - `audit`: the history of changes with their callers, and atomic changes of prefixes.
+//! - `fleet_records`: the rollouts and drains, at any cluster version.
 //! - `recovery`: the indices and revisions after a restore.
 //! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store. `encoding`: their primitives.
 
@@ -19,7 +20,9 @@ pub mod command;
 pub(crate) mod encoding;
 pub mod error;
 pub mod event;
+mod fleet_records;
 pub mod image;
+mod last_change;
 mod load;
 #[doc(hidden)]
 pub mod mvcc;
@@ -41,10 +44,11 @@ pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
 pub(crate) use audit::{HistoryCommand, HistoryOrder, LoggedChange};
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
-pub(crate) use command::{LogEntry, VersionRaise};
+pub(crate) use command::{FleetDecision, LogEntry, VersionRaise};
 pub use encoding::binary::Malformed;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
+pub(crate) use fleet_records::{FleetQueue, FleetRecords};
 pub(crate) use load::LoadedNode;
 pub(crate) use recovery::BumpError;
 pub use state::alarms::{Alarm, AlarmChange};
@@ -65,7 +69,6 @@ use bytes::Bytes;
 use crate::access::Rules;
 use crate::access::hosts::Hosts;
 use crate::cluster::{ClusterVersion, Member, MemberId};
-use crate::fleet::rollout::legacy::Records;
 use state::alarms::Alarms;
 use state::applied::Applied;
 use state::counters::Counters;
@@ -93,7 +96,7 @@ pub struct Store {
     access: Arc<Rules>,
     access_hash: u64,
     hosts: Hosts,
-    records: Records,
+    records: FleetRecords,
     alarms: Alarms,
     history: History,
     counters: Counters,
@@ -132,7 +135,7 @@ impl Store {
             access: Arc::default(),
             access_hash: codec::access_codec::hash_rules(&Rules::default()),
             hosts: Hosts::default(),
-            records: Records::default(),
+            records: FleetRecords::default(),
             alarms: Alarms::default(),
             history: History::new(limits, 0),
             counters: Counters::default(),

@@ -27,7 +27,7 @@ def rolling_upgrade(run):
 
     raised = etcdctl(run, "cluster-version", "raise")
     assert raised.stdout == "5\n", raised.stderr
-    wait_for(lambda: etcdctl(run, "status").stdout.count(" 5/5") == 3, "all members have version 5")
+    wait_for(lambda: etcdctl(run, "status").stdout.count(" 6/6") == 3, "all members have version 6")
     expect_old_program_kept_out(run, third, old)
 
 

@@ -120,7 +120,7 @@ def test_a_reader_of_some_keys_follows_a_halt_without_its_output(hosts, api):
     [rollout] = query("/config/shop/web")
     assert [rollout["halt"][name] for name in ("step", "isProven", "output", "state")] == ["verify", True, None, ""]
     assert rollout["hosts"][0]["state"] == ""
-    output = call(w1.as_root(), "GET", "/v2/rollouts")["rollouts"][1]["halt"]["output"]
+    output = call(member.as_root(), "GET", "/v2/rollouts")["rollouts"][1]["halt"]["output"]
     assert output.endswith("é\\x1b[2J hunter2") and len(output.encode()) <= 2048
 
 

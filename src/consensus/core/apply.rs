@@ -305,6 +305,7 @@ impl Applier {
             | LogEntry::Permits { .. }
             | LogEntry::Hosts { .. }
             | LogEntry::Records { .. }
+            | LogEntry::Decision { .. }
             | LogEntry::History { .. }
             | LogEntry::Authored { .. }
             | LogEntry::ClientUrls { .. } => None,

@@ -58,7 +58,7 @@ impl Core {
     pub(in crate::consensus) fn wake_watches(&self, records: &tokio::sync::watch::Sender<u64>) {
         let revision = self.applier.with_store(|store| {
             self.applier.watches.advance(store);
-            store.records().revision
+            store.records().revision()
         });
         records.send_if_modified(|known| std::mem::replace(known, revision) != revision);
     }

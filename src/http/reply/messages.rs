@@ -138,11 +138,16 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
     let status = match error {
         E::Unavailable(refused) => return refused_message(*refused),
         E::Denied => return denied_message(&Denied::Credentials),
-        E::Refused(R::Unsupported | R::OldVersion) => StatusCode::NOT_IMPLEMENTED,
-        E::Refused(R::InvalidName(..) | R::LongReason | R::InvalidStep | R::LargeStep) => {
+        E::Postponed(_) => StatusCode::SERVICE_UNAVAILABLE,
+        E::NoCoordinator | E::Refused(R::Unsupported | R::OldVersion) => {
+            StatusCode::NOT_IMPLEMENTED
+        }
+        E::Invalid(_)
+        | E::Refused(R::InvalidName(..) | R::LongReason | R::InvalidStep | R::LargeStep) => {
             StatusCode::BAD_REQUEST
         }
         E::RebootLock(_)
+        | E::Conflict(_)
         | E::Refused(
             R::TooMany
             | R::Unreadable(..)

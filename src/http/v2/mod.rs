@@ -6,6 +6,7 @@ pub(super) mod auth;
 pub mod auth_requests;
 pub(super) mod backup;
 pub(super) mod fleet;
+pub(super) mod followers;
 pub(super) mod history;
 pub(super) mod hosts;
 pub(super) mod idempotency;

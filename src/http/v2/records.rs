@@ -7,18 +7,19 @@ use bytes::Bytes;
 use futures_util::stream;
 use hyper::body::Incoming;
 use hyper::{Method, Request};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tracing::info;
 
 use super::json;
 use crate::access::{Need, Principal};
-use crate::fleet::rollout::{Change, DrainOrder, Order, OwnName, Verdict};
+use crate::fleet::rollout::{Change, DrainOrder, Group, Order, OwnName, Verdict};
 use crate::http::auth::denied::Denied;
 use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
 use crate::http::reply::{self, Reply};
 use crate::http::{ApiState, Limits, Source};
+use crate::service::drains::DrainMode;
 use crate::service::names::OwnHost;
 use crate::service::records::RecordError;
 
@@ -41,6 +42,8 @@ pub(crate) enum RecordRoute<'a> {
     Query,
     /// All that the host with this name holds up.
     ReleaseHost(&'a str),
+    /// The waits of the host with this name.
+    Override(&'a str),
     /// The drains of the host with this name.
     Drain(&'a str),
     /// The records of the caller's host.
@@ -48,6 +51,13 @@ pub(crate) enum RecordRoute<'a> {
     OwnName,
     OwnStep,
     OwnDrain,
+}
+
+/// The body of an override. Without a group, it covers all waiting hooks of the host and its queued reboot.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct OverrideOrder {
+    group: Option<Group>,
 }
 
 /// The failure of a request.
@@ -74,6 +84,7 @@ impl<'a> RecordRoute<'a> {
             ["hosts", name, "drain"] => Self::Drain(name),
             ["rollouts", "query"] => Self::Query,
             ["hosts", name, "release"] => Self::ReleaseHost(name),
+            ["hosts", name, "override"] => Self::Override(name),
             ["self"] => Self::Own,
             ["self", "name"] => Self::OwnName,
             ["self", "rollout"] => Self::OwnStep,
@@ -95,9 +106,11 @@ impl<'a> RecordRoute<'a> {
         match self {
             Self::Own | Self::OwnName => Some(Need::Nothing),
             Self::Drain(_) if reads => None,
-            Self::Resume | Self::Release | Self::ReleaseHost(_) | Self::Drain(_) => {
-                Some(Need::ChangeCluster)
-            }
+            Self::Resume
+            | Self::Release
+            | Self::ReleaseHost(_)
+            | Self::Override(_)
+            | Self::Drain(_) => Some(Need::ChangeCluster),
             Self::List | Self::Query | Self::OwnStep | Self::OwnDrain => None,
         }
     }
@@ -106,9 +119,12 @@ impl<'a> RecordRoute<'a> {
     pub(crate) fn serves(self, method: &Method) -> (bool, &'static str) {
         match self {
             Self::List | Self::Own | Self::OwnName => (method == Method::GET, "GET, OPTIONS"),
-            Self::Resume | Self::Release | Self::ReleaseHost(_) | Self::Query | Self::OwnStep => {
-                (method == Method::POST, "POST, OPTIONS")
-            }
+            Self::Resume
+            | Self::Release
+            | Self::ReleaseHost(_)
+            | Self::Override(_)
+            | Self::Query
+            | Self::OwnStep => (method == Method::POST, "POST, OPTIONS"),
             Self::Drain(_) => (
                 matches!(*method, Method::GET | Method::PUT),
                 "GET, PUT, OPTIONS",
@@ -150,11 +166,16 @@ async fn respond(
         own_host::identify(api, source, request).map_err(Failure::Denied)
     };
     let response = match route {
-        RecordRoute::List => return Ok(reply::json(encode(&service.list_records(caller).await?))),
+        RecordRoute::List => {
+            let mut overview = service.list_records(caller).await?;
+            service.add_outputs(caller, reports, &mut overview).await;
+            return Ok(reply::json(encode(&overview)));
+        }
         RecordRoute::Query => {
-            let overview = service
+            let mut overview = service
                 .query_records(caller, &parse(request).await?)
                 .await?;
+            service.add_outputs(caller, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
         }
         RecordRoute::ReleaseHost(host) => {
@@ -165,6 +186,12 @@ async fn respond(
             return Ok(reply::json(encode(
                 &serde_json::json!({"released": released}),
             )));
+        }
+        RecordRoute::Override(host) => {
+            let OverrideOrder { group } = parse(request).await?;
+            let response = service.override_wait(host, group).await?;
+            info!(host, "wait overridden");
+            response
         }
         RecordRoute::Own => return read_own(api, own_host(request)?, request.uri().query()).await,
         RecordRoute::OwnName => {
@@ -187,7 +214,10 @@ async fn respond(
         RecordRoute::OwnDrain => {
             let order = parse(request).await?;
             let host = own_host(request)?;
-            service.drain_own_host(caller, reports, host, order).await?
+            let mode = parse_drain_mode(request.uri().query())?;
+            service
+                .drain_own_host(caller, reports, host, order, mode)
+                .await?
         }
         RecordRoute::Drain(host) if request.method() != Method::PUT => {
             return Ok(reply::json(encode(
@@ -196,9 +226,10 @@ async fn respond(
         }
         RecordRoute::Drain(host) => {
             let order: DrainOrder = parse(request).await?;
+            let mode = parse_drain_mode(request.uri().query())?;
             let (cause, is_drained) = (order.cause, order.reason.is_some());
             let response = service
-                .drain(host.to_owned(), order, Some(&**reports))
+                .drain(host.to_owned(), order, mode, Some(&**reports))
                 .await?;
             if response.verdict == Verdict::Accepted {
                 info!(host, ?cause, is_drained, "drain changed");
@@ -271,6 +302,18 @@ async fn read_own(
     });
     let reply = reply::json(Bytes::new()).map(|_| Body::stream(Box::pin(records)));
     Ok(reply::unbuffered(reply))
+}
+
+fn parse_drain_mode(query: Option<&str>) -> Result<DrainMode, Failure> {
+    let mut pairs = query.unwrap_or_default().split('&');
+    match pairs.find_map(|pair| pair.strip_prefix("mode=")) {
+        None | Some("wait") => Ok(DrainMode::Wait),
+        Some("try") => Ok(DrainMode::Try),
+        Some("force") => Ok(DrainMode::Force),
+        Some(other) => Err(Failure::Invalid(format!(
+            "invalid mode {other:?}: use wait, try or force"
+        ))),
+    }
 }
 
 async fn parse<T: DeserializeOwned>(request: &mut Request<Incoming>) -> Result<T, Failure> {

@@ -169,6 +169,16 @@ impl Store {
                     .then(|| self.apply_record_change(change).map(Outcome::from))
                     .transpose()
             }
+            LogEntry::Decision {
+                stamp,
+                id,
+                decision,
+            } => {
+                let is_new = self.begin_entry(*stamp, *id);
+                is_new
+                    .then(|| self.apply_decision(decision, term).map(Outcome::from))
+                    .transpose()
+            }
             LogEntry::ClientUrls {
                 stamp,
                 id,

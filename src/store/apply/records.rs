@@ -2,9 +2,10 @@
 
 use crate::access::ranges::KeyRange;
 use crate::cluster::ClusterVersion;
+use crate::fleet::rollout::coordinator::{Announcement, Queue};
 use crate::fleet::rollout::legacy::{Records, TurnQueue};
 use crate::fleet::rollout::{Change, Overview, Refusal, Verdict};
-use crate::store::{Action, Code, Error, Event, Path, Store};
+use crate::store::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
 
 /// The largest number of keys of one directory that are examined for the instances of a service.
 const INSTANCES_MAX: usize = 10_000;
@@ -12,17 +13,18 @@ const INSTANCES_MAX: usize = 10_000;
 impl Store {
     /// Lists the rollouts and drains, from cluster version 5 on with the waits.
     pub(crate) fn list_records(&self) -> Overview {
-        let records = self.records();
-        if !self.has_rule() {
-            return records.overview();
+        let list_announced = |directory: &str| self.list_announced(directory);
+        match &self.records {
+            FleetRecords::Table(table) => Queue::new(table.state(), &list_announced).overview(),
+            FleetRecords::Legacy(records) if self.has_rule() => {
+                records.overview_with(&TurnQueue::new(records, &list_announced))
+            }
+            FleetRecords::Legacy(records) => records.overview(),
         }
-        records.overview_with(&TurnQueue::new(records, &|below| {
-            self.list_announced(below)
-        }))
     }
 
     /// Returns the rollouts and drains.
-    pub(crate) fn records(&self) -> &Records {
+    pub(crate) fn records(&self) -> &FleetRecords {
         &self.records
     }
 
@@ -37,10 +39,15 @@ impl Store {
         self.version >= ClusterVersion::V5
     }
 
-    /// Returns the records as they would be after a change, and its verdict.
+    /// Returns whether the leader decides on turns, drains and reboots.
+    pub(crate) fn has_coordinator(&self) -> bool {
+        self.version >= ClusterVersion::V6
+    }
+
+    /// Returns the records as they would be after a change, and its verdict. Fails from cluster version 6 on.
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
-        let mut records = self.records.clone();
+        let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
         let verdict = if self.has_rule() {
             records.apply_ruled(change, &|directory| self.list_announced(directory))?
         } else if change.needs_version_5() {
@@ -53,6 +60,12 @@ impl Store {
 
     /// Lists the keys with a TTL or a lease below a directory, in both keyspaces and without a leading slash.
     pub(crate) fn list_announced(&self, directory: &str) -> Vec<String> {
+        let announcements = self.list_announcements(directory).into_iter();
+        announcements.map(|announcement| announcement.key).collect()
+    }
+
+    /// Lists the same keys as [`Store::list_announced`], with their deadlines.
+    pub(crate) fn list_announcements(&self, directory: &str) -> Vec<Announcement> {
         let (absolute, mut keys) = (format!("/{directory}"), Vec::new());
         let (mut pending, mut left) = (Vec::from_iter(Path::parse(&absolute).ok()), INSTANCES_MAX);
         while let Some(parent) = pending.pop() {
@@ -64,35 +77,81 @@ impl Store {
                 }
                 if node.is_directory() {
                     pending.push(path.clone());
-                } else if node.deadline.is_some() {
-                    keys.push(path.text().trim_start_matches('/').to_owned());
+                } else if let Some(deadline) = node.deadline {
+                    keys.push(Announcement {
+                        key: path.text().trim_start_matches('/').to_owned(),
+                        deadline: deadline.as_nanos(),
+                    });
                 }
             }
         }
         for prefix in [absolute.as_str(), directory] {
             let range = KeyRange::prefix(prefix.as_bytes());
             let leased = self.keyspace().list_leased(&range, INSTANCES_MAX);
-            keys.extend(leased.map(|key| {
-                String::from_utf8_lossy(key)
-                    .trim_start_matches('/')
-                    .to_owned()
+            keys.extend(leased.map(|version| {
+                let key = String::from_utf8_lossy(&version.key);
+                let lease = self.leases().get(version.lease);
+                Announcement {
+                    key: key.trim_start_matches('/').to_owned(),
+                    deadline: lease.map_or(0, |lease| lease.deadline.as_nanos()),
+                }
             }));
         }
         keys
     }
 
+    /// Returns whether a key, given without its leading slash, has a TTL or a lease in either keyspace.
+    pub(crate) fn is_announced(&self, key: &str) -> bool {
+        let absolute = format!("/{key}");
+        let path = Path::parse(&absolute).ok();
+        let node = path.as_ref().and_then(|path| self.tree.get(path));
+        if node.is_some_and(|node| !node.is_directory() && node.deadline.is_some()) {
+            return true;
+        }
+
+        [absolute, key.to_owned()].into_iter().any(|key| {
+            let range = KeyRange::single(key.into());
+            self.keyspace().list_leased(&range, 1).next().is_some()
+        })
+    }
+
+    /// Stores a decision from an entry of the term `term`, if its conditions hold. The index stays.
+    pub(super) fn apply_decision(
+        &mut self,
+        decision: &FleetDecision,
+        term: u64,
+    ) -> Result<Event, Error> {
+        let has_announcements = decision
+            .required_announcements
+            .iter()
+            .all(|key| self.is_announced(key));
+
+        if decision.term == term
+            && has_announcements
+            && let FleetRecords::Table(table) = &mut self.records
+            && table.apply(&decision.update)
+        {
+            return Ok(self.answer_without_change(Action::Update));
+        }
+        Err(self.refuse_record_entry())
+    }
+
     /// Applies a change of the records from the log; the index stays. The result tells only whether it was accepted.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
-            self.records = records;
+            self.records = FleetRecords::Legacy(records);
             if verdict == Verdict::Accepted {
                 return Ok(self.answer_without_change(Action::Update));
             }
         }
-        Err(Error {
+        Err(self.refuse_record_entry())
+    }
+
+    fn refuse_record_entry(&self) -> Error {
+        Error {
             code: Code::TestFailed,
             cause: String::new(),
             index: self.index,
-        })
+        }
     }
 }

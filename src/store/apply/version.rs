@@ -35,6 +35,9 @@ impl Store {
         if self.version < ClusterVersion::V5 && version >= ClusterVersion::V5 {
             self.hosts.record_earlier_tokens();
         }
+        if version >= ClusterVersion::V6 {
+            self.records.migrate();
+        }
         self.version = self.version.max(version);
     }
 }

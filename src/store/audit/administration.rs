@@ -7,7 +7,7 @@ use crate::access::hosts::HostChange;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{self, Author, Permissions};
 use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
-use crate::fleet::rollout::{self, Cause, Group};
+use crate::fleet::rollout::{self, Cause, FleetRequest, Group};
 use crate::store::mvcc::Operation;
 use crate::store::{Command, CommandId, LogEntry, Store, WallTime};
 
@@ -15,18 +15,20 @@ use crate::store::{Command, CommandId, LogEntry, Store, WallTime};
 const SUBJECT_MAX: usize = 4096;
 
 /// An administrative action, which is recorded if its command succeeds.
-pub(in crate::store) struct AdminAction {
-    class: RecordClass,
-    action: &'static str,
-    subject: String,
-    message: String,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AdminAction {
+    /// Whether it needs less than root.
+    pub(in crate::store) is_routine: bool,
+    pub(in crate::store) action: String,
+    pub(in crate::store) subject: String,
+    pub(in crate::store) message: String,
 }
 
 impl AdminAction {
     pub(super) fn new(action: &'static str, subject: &str) -> Self {
         Self {
-            class: RecordClass::Administration,
-            action,
+            is_routine: false,
+            action: action.to_owned(),
             subject: subject.chars().take(SUBJECT_MAX).collect(),
             message: String::new(),
         }
@@ -34,8 +36,10 @@ impl AdminAction {
 
     /// Marks it as one that needs less than root.
     pub(super) fn into_routine(self) -> Self {
-        let class = RecordClass::Routine;
-        Self { class, ..self }
+        Self {
+            is_routine: true,
+            ..self
+        }
     }
 }
 
@@ -48,6 +52,7 @@ impl Store {
             LogEntry::Permits { change, .. } => self.describe_permit_change(change),
             LogEntry::Hosts { change, .. } => self.describe_host_change(change),
             LogEntry::Records { change, .. } => self.describe_record_change(change),
+            LogEntry::Decision { decision, .. } => decision.action.clone(),
             LogEntry::Raise { raise, .. } => Some(AdminAction::new(
                 "cluster-version raise",
                 &format!("to {}", raise.version),
@@ -60,6 +65,24 @@ impl Store {
         }
     }
 
+    /// Describes a request that the coordinator has accepted, if it is administration. The leader puts this into the entry.
+    pub(crate) fn describe_fleet_request(&self, request: &FleetRequest) -> Option<AdminAction> {
+        match request {
+            FleetRequest::Change(change) => self.describe_record_change(change),
+            FleetRequest::ForcedDrain { host, reason, .. } => {
+                let is_new = self.records.find_drain(host, Cause::Operator) != Some(reason);
+                is_new.then(|| describe_drain(host, Cause::Operator, Some(reason)))
+            }
+            FleetRequest::Override { host, group } => {
+                let subject = match group {
+                    Some(group) => format!("{host} in {}", name_rollout(group)),
+                    None => host.clone(),
+                };
+                Some(AdminAction::new("rollout override", &subject))
+            }
+        }
+    }
+
     /// Records an action, and returns its ID.
     pub(in crate::store) fn record_action(
         &mut self,
@@ -68,9 +91,13 @@ impl Store {
         id: Option<CommandId>,
     ) -> Option<u64> {
         let record = AuditRecord {
-            class: done.class,
+            class: if done.is_routine {
+                RecordClass::Routine
+            } else {
+                RecordClass::Administration
+            },
             author: self.resolve_author(author, id),
-            action: done.action.to_owned(),
+            action: done.action,
             subject: done.subject,
             message: done.message,
             ..AuditRecord::default()
@@ -211,13 +238,15 @@ impl Store {
 
     fn describe_record_change(&self, change: &rollout::Change) -> Option<AdminAction> {
         use rollout::Change;
-        let name = |group: &Group| format!("{} (hook {})", group.label(), group.hook);
-        let find_drain = |host: &str, cause| self.records.drains.get(&(host.to_owned(), cause));
+        let find_drain = |host: &str, cause| self.records.find_drain(host, cause);
         Some(match change {
-            Change::Resume { group, .. } => AdminAction::new("rollout resume", &name(group)),
-            Change::Release { group, host, .. } => {
-                AdminAction::new("rollout release", &format!("{host} in {}", name(group)))
+            Change::Resume { group, .. } => {
+                AdminAction::new("rollout resume", &name_rollout(group))
             }
+            Change::Release { group, host, .. } => AdminAction::new(
+                "rollout release",
+                &format!("{host} in {}", name_rollout(group)),
+            ),
             Change::Drain {
                 host,
                 cause,
@@ -247,6 +276,10 @@ impl Store {
     fn name_member(&self, id: MemberId) -> String {
         (self.member(id)).map_or_else(|| id.to_string(), |member| member.name.clone())
     }
+}
+
+fn name_rollout(group: &Group) -> String {
+    format!("{} (hook {})", group.label(), group.hook)
 }
 
 fn describe_drain(host: &str, cause: Cause, reason: Option<&str>) -> AdminAction {

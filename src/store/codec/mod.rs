@@ -4,6 +4,7 @@
 //! [`entry`] around a body.
 
 pub(super) mod access_codec;
+pub(super) mod decision_codec;
 pub(super) mod field_codec;
 pub(super) mod host_codec;
 pub(super) mod member_codec;
@@ -11,7 +12,7 @@ pub(super) mod record_codec;
 mod record_fields;
 mod rule_codec;
 #[cfg(test)]
-mod rule_tests;
+pub(super) mod rule_tests;
 pub(super) mod transaction_codec;
 
 use bytes::Bytes;
@@ -27,6 +28,8 @@ use super::{
 };
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
 use access_codec::{change, put_change};
+use decision_codec::decode_decision;
+pub(crate) use decision_codec::encode_decision;
 use field_codec::{content, option, put_new, put_option, put_ttl, ttl};
 use host_codec::decode_host_change;
 pub(crate) use host_codec::encode_host_change;
@@ -95,6 +98,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
         | LogEntry::Permits { .. }
         | LogEntry::Hosts { .. }
         | LogEntry::Records { .. }
+        | LogEntry::Decision { .. }
         | LogEntry::History { .. }
         | LogEntry::Authored { .. }
         | LogEntry::ClientUrls { .. } => Err(Malformed("not a command of cluster version 1")),
@@ -145,6 +149,14 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
             let change = Box::new(decode_record_change(fields)?);
             Ok(LogEntry::Records { stamp, id, change })
         }
+        [kind::STORE_DECISION, fields @ ..] => {
+            let decision = Box::new(decode_decision(fields)?);
+            Ok(LogEntry::Decision {
+                stamp,
+                id,
+                decision,
+            })
+        }
         [kind::CHANGE_PERMITS, fields @ ..] => {
             decode_permit_change(fields).map(|change| LogEntry::Permits { stamp, id, change })
         }
@@ -165,6 +177,8 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
+        // A former leader forwards its pending writes. Its decision then fails on its term.
+        [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
             .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),

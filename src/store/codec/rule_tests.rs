@@ -9,7 +9,7 @@ use crate::fleet::rollout::*;
 use crate::store::encoding::binary::Reader;
 
 /// Returns a change of each new kind. Each raises the revision by one.
-fn list_changes() -> Vec<Change> {
+pub(in crate::store) fn list_changes() -> Vec<Change> {
     let services = |host: &str| vec![format!("services/web/{host}")];
     let origin = |host: &str| StepOrigin {
         time: 1_800_000_000,

@@ -27,5 +27,6 @@ pub(crate) const SET_CLIENT_URLS: u8 = 24;
 pub(crate) const RENEW_LEASES: u8 = 25;
 pub(crate) const CHANGE_HOSTS: u8 = 26;
 pub(crate) const CHANGE_RECORDS: u8 = 27;
+pub(crate) const STORE_DECISION: u8 = 28;
 pub(crate) const AUTHORED: u8 = 45;
 pub(crate) const HISTORY: u8 = 46;

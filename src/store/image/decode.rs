@@ -10,8 +10,10 @@ use super::hash::hash_request;
 use super::idempotency::{receipt, request};
 use super::outline::{NodeTally, Outline};
 use crate::cluster::ClusterVersion;
+use crate::store::FleetRecords;
 use crate::store::audit::AuditLog;
 use crate::store::codec::access_codec::rules;
+use crate::store::codec::decision_codec::read_table;
 use crate::store::codec::host_codec::hosts;
 use crate::store::codec::member_codec::{permits, read_client_urls};
 use crate::store::codec::record_codec::records;
@@ -215,7 +217,11 @@ impl Decoder {
                     }
                     if reader.left() > 0 {
                         self.store.hosts.is_managed = reader.flag()?;
-                        self.store.records = records(&mut reader)?;
+                        self.store.records = if self.store.has_coordinator() {
+                            FleetRecords::Table(read_table(&mut reader)?)
+                        } else {
+                            FleetRecords::Legacy(records(&mut reader)?)
+                        };
                     }
                 }
                 after_receipts(receipts, requests, nodes)

@@ -8,7 +8,9 @@ use super::MAGIC;
 use super::event::{put_content, put_event};
 use super::idempotency::{put_receipt, put_request};
 use crate::cluster::ClusterVersion;
+use crate::store::FleetRecords;
 use crate::store::codec::access_codec::put_rules;
+use crate::store::codec::decision_codec::put_table;
 use crate::store::codec::host_codec::put_hosts;
 use crate::store::codec::member_codec::{put_client_urls, put_permits};
 use crate::store::codec::record_codec::put_records;
@@ -166,6 +168,9 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
     }
     if store.records.is_used() {
         out.push(store.hosts.is_managed.into());
-        put_records(out, &store.records);
+        match &store.records {
+            FleetRecords::Legacy(records) => put_records(out, records),
+            FleetRecords::Table(table) => put_table(out, table),
+        }
     }
 }

@@ -207,9 +207,9 @@ impl Keyspace {
         &'a self,
         range: &'a KeyRange,
         limit: usize,
-    ) -> impl Iterator<Item = &'a [u8]> {
+    ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
         let first = self.versions.current(range).take(limit);
-        first.filter(|one| one.lease != 0).map(|one| &one.key[..])
+        first.filter(|one| one.lease != 0)
     }
 
     /// Returns the current versions in a range, by key.
@@ -223,6 +223,18 @@ impl Keyspace {
     /// Returns the version of a key that was current at `revision`.
     pub(in crate::store) fn find_at(&self, key: &[u8], revision: Revision) -> Option<&KeyValue> {
         self.versions.get_at(key, revision).map(Arc::as_ref)
+    }
+
+    /// Returns the revision of a key's last put or deletion up to `limit`, unless a compaction has freed it.
+    pub(in crate::store) fn find_last_change(
+        &self,
+        key: &[u8],
+        limit: Revision,
+    ) -> Option<Revision> {
+        let past = self.versions.past.get(key).into_iter().flatten();
+        past.chain(self.versions.live.get(key))
+            .map(|version| version.mod_revision)
+            .rfind(|revision| *revision <= limit)
     }
 
     /// Returns the versions that a revision has written.

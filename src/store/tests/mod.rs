@@ -2,6 +2,7 @@
 
 mod arbitrary;
 mod commands;
+mod decisions;
 mod hosts;
 mod images;
 mod membership;

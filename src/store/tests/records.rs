@@ -8,7 +8,7 @@ use crate::api::Api;
 use crate::fleet::rollout::{Cause, Change, Condition, Group, Phase, Request, RolloutStep, View};
 
 /// Returns a change of each kind, and of each kind of step. Each has an effect.
-fn all_changes() -> Vec<Change> {
+pub(super) fn all_changes() -> Vec<Change> {
     let group = || Group {
         api: Api::V3,
         key: "/app".to_owned(),
@@ -76,7 +76,7 @@ fn all_changes() -> Vec<Change> {
 }
 
 /// Applies a change through its log entry; returns whether it was accepted.
-fn apply(store: &mut Store, change: &Change) -> bool {
+pub(super) fn apply(store: &mut Store, change: &Change) -> bool {
     let body = codec::encode_record_change(change);
     assert!(codec::is_forwardable(&body));
     assert!((1..body.len()).all(|length| !codec::is_forwardable(&body[..length])));
@@ -133,7 +133,7 @@ fn a_turn_has_a_holder_from_cluster_version_5_on() {
     let mut store = Store::new(HistoryLimits::default());
     store.upgrade(crate::cluster::ClusterVersion::V4);
     assert!(apply(&mut store, &changes[0]) && !apply(&mut store, &changes[1]));
-    let mut store = store.at_latest_version();
+    store.upgrade(crate::cluster::ClusterVersion::V5);
     assert!(apply(&mut store, &changes[1]));
     let image = image::encode(&store).collect::<Vec<_>>().concat();
     let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");

@@ -1,0 +1,144 @@
+//! The conversion of a decision to log entries.
+//!
+//! A decision is one entry, unless it rewrites the records of thousands of hosts at once. The records of the hosts that
+//! the request does not name then go first, in entries of their own. The last entry has the grant or the halt, so a change
+//! of leader in between grants nothing.
+
+use std::collections::BTreeSet;
+
+use crate::fleet::rollout::coordinator::Decision;
+use crate::fleet::rollout::state::{FleetState, RecordName, RecordUpdate};
+use crate::fleet::rollout::{Change, FleetRequest, RebootRequest, Verdict};
+use crate::store::{FleetDecision, Store};
+
+/// The size of the documents in one entry. It is well below the limits of the log and of the peer protocol.
+const ENTRY_BYTES_MAX: usize = 4 << 20;
+
+/// Returns the entries that store a decision which was made on `store`. There are none if it changes nothing.
+pub(super) fn to_entries(
+    store: &Store,
+    term: u64,
+    decision: &Decision,
+    request: Option<&FleetRequest>,
+) -> Vec<FleetDecision> {
+    let (Some(table), Some(state)) = (store.records().table(), &decision.state) else {
+        return Vec::new();
+    };
+
+    // Leave out a key that is not valid UTF-8. Its listed name matches no key, so the entry could never be applied.
+    let mut required_announcements = decision.required_announcements.clone();
+    required_announcements.retain(|key| store.is_announced(key));
+
+    let decisive = list_decisive_records(state, request.and_then(find_host));
+    let mut entries: Vec<_> = split(table.diff(state), &decisive, ENTRY_BYTES_MAX)
+        .into_iter()
+        .map(|update| FleetDecision {
+            term,
+            required_announcements: required_announcements.clone(),
+            update,
+            action: None,
+        })
+        .collect();
+
+    if let (Some(last), Some(request)) = (entries.last_mut(), request)
+        && decision.response.verdict == Verdict::Accepted
+    {
+        last.action = store.describe_fleet_request(request);
+    }
+    entries
+}
+
+/// Splits an update into updates at consecutive revisions. The `decisive` records come last.
+fn split(
+    mut update: RecordUpdate,
+    decisive: &BTreeSet<String>,
+    bytes_max: usize,
+) -> Vec<RecordUpdate> {
+    update
+        .documents
+        .sort_by_key(|(name, _)| decisive.contains(name));
+
+    // Fill the parts from the end, so that the decisive records share one.
+    let mut parts = Vec::new();
+    let mut bytes = 0;
+    for position in (0..update.documents.len()).rev() {
+        let (name, document) = &update.documents[position];
+        let size = name.len() + document.as_ref().map_or(0, String::len);
+        if bytes > 0 && bytes + size > bytes_max {
+            parts.push(update.documents.split_off(position + 1));
+            bytes = 0;
+        }
+        bytes += size;
+    }
+    parts.push(update.documents);
+
+    (update.revision..)
+        .zip(parts.into_iter().rev())
+        .map(|(revision, documents)| RecordUpdate {
+            revision,
+            documents,
+        })
+        .collect()
+}
+
+/// Lists the names of the records of the fleet, of its rollouts, and of the host that a request is about.
+fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
+    let mut names = vec![RecordName::Fleet];
+    names.extend(host.cloned().map(RecordName::Host));
+    for group in state.rollouts.keys() {
+        names.push(RecordName::Rollout(group.clone()));
+        names.extend(host.map(|host| RecordName::Participant(group.clone(), host.clone())));
+    }
+    names.iter().map(RecordName::encode).collect()
+}
+
+fn find_host(request: &FleetRequest) -> Option<&String> {
+    match request {
+        FleetRequest::ForcedDrain { host, .. } | FleetRequest::Override { host, .. } => Some(host),
+        FleetRequest::Change(change) => match &**change {
+            Change::Step { host, .. }
+            | Change::Release { host, .. }
+            | Change::Drain { host, .. }
+            | Change::Forget(host)
+            | Change::Reboot(RebootRequest { host, .. })
+            | Change::ReleaseHost { host, .. }
+            | Change::Return { host, .. }
+            | Change::NoteServices { host, .. } => Some(host),
+            Change::Resume { .. } | Change::Probe(_) => None,
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an update with a record of ten bytes for each letter.
+    fn update(revision: u64, letters: &str) -> RecordUpdate {
+        let documents = letters
+            .chars()
+            .map(|name| (name.to_string(), Some("123456789".to_owned())));
+        RecordUpdate {
+            revision,
+            documents: documents.collect(),
+        }
+    }
+
+    #[test]
+    fn a_large_update_is_split_with_the_decisive_records_in_the_last_part() {
+        let decisive = BTreeSet::from(["a", "c"].map(str::to_owned));
+
+        assert_eq!(
+            split(update(7, "abcde"), &decisive, 50),
+            [update(7, "bdeac")]
+        );
+        assert_eq!(
+            split(update(7, "abcde"), &decisive, 20),
+            [update(7, "b"), update(8, "de"), update(9, "ac")]
+        );
+        assert_eq!(
+            split(update(7, "ab"), &decisive, 5),
+            [update(7, "b"), update(8, "a")]
+        );
+    }
+}

@@ -1,0 +1,311 @@
+//! The leader's side: it collects the inputs of the pure coordinator, and commits one decision at a time.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::error;
+
+use super::entries::to_entries;
+use crate::access::Author;
+use crate::cluster::Refusal;
+use crate::consensus::authorship::find_author;
+use crate::consensus::{Handle, Role};
+use crate::fleet::rollout::coordinator::{Coordinator, Decision, Observations};
+use crate::fleet::rollout::state::FleetState;
+use crate::fleet::rollout::{self, Change, FleetRequest, RolloutStep};
+use crate::host::log_limit::RepeatFilter;
+use crate::membership::coordination::FleetReply;
+use crate::membership::reports::Reports;
+use crate::service::observations::observe_fleet;
+use crate::service::reboot_lock::holds_reboot_lock;
+use crate::service::unix_time;
+use crate::store::codec::{encode_authored, encode_decision};
+use crate::store::{FleetDecision, Store};
+
+/// The time between two ticks while a decision may depend on a report, and at other times.
+const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
+const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The shortest time between two ticks, so that a burst of reports shares one.
+const TICK_PAUSE: Duration = Duration::from_millis(25);
+
+/// The longest wait for the reports of the other members.
+const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The same while a member is unreachable, which would otherwise add the whole timeout to every step.
+const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
+
+/// The longest wait behind other decisions. The request is then refused, and its sender repeats it.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NOT_LEADER: Refusal = Refusal::NotLeader { leader: None };
+
+/// The coordinator of one member. It acts only while that member leads.
+pub(super) struct LeaderCoordinator {
+    handle: Handle,
+    reports: Arc<Reports>,
+    /// The origin of the coordinator's clock.
+    started: Instant,
+    /// Locked from the start of a decision until its entry is applied.
+    current: Arc<Mutex<TermCoordinator>>,
+    /// The result of [`Coordinator::is_busy`] after the last decision.
+    is_busy: AtomicBool,
+    /// Whether the last gathering of reports has missed a member.
+    lacks_member: AtomicBool,
+}
+
+/// The pure coordinator, and the term that its timers belong to.
+#[derive(Default)]
+struct TermCoordinator {
+    term: u64,
+    coordinator: Coordinator,
+}
+
+impl LeaderCoordinator {
+    pub(super) fn new(handle: Handle, reports: Arc<Reports>) -> Arc<Self> {
+        Arc::new(Self {
+            handle,
+            reports,
+            started: Instant::now(),
+            current: Arc::default(),
+            is_busy: AtomicBool::new(false),
+            lacks_member: AtomicBool::new(false),
+        })
+    }
+
+    /// Ticks while this member leads. Never returns.
+    pub(super) async fn keep_ticking(self: Arc<Self>) {
+        let mut failures = RepeatFilter::default();
+        let mut changes = self.reports.subscribe();
+        let mut last_tick = Instant::now();
+        let mut last_gathering = Instant::now();
+        let mut last_term = None;
+
+        loop {
+            // Tick early for a changed report, because the next host may be waiting for it.
+            let has_new_report = timeout(BUSY_TICK_INTERVAL, changes.changed()).await.is_ok();
+            let term = self.find_own_term();
+            let is_busy = self.is_busy.load(Ordering::Relaxed);
+            let is_due = is_busy || has_new_report || last_tick.elapsed() >= IDLE_TICK_INTERVAL;
+            if term.is_none() || !is_due {
+                continue;
+            }
+
+            let needs_reports = is_busy && last_gathering.elapsed() >= BUSY_TICK_INTERVAL;
+            if term != last_term || needs_reports {
+                last_gathering = Instant::now();
+                self.gather_reports().await;
+            }
+            last_tick = Instant::now();
+            last_term = term;
+            if !self.has_fleet() {
+                self.is_busy.store(false, Ordering::Relaxed);
+                continue;
+            }
+
+            // Any other failure is a loss of quorum or leadership, which Raft logs.
+            if let Ok(FleetReply::Unable(reason)) = self.clone().decide(None).await
+                && failures.is_new(&reason)
+            {
+                error!(reason, "rollouts, drains and reboots suspended");
+            }
+            sleep(TICK_PAUSE).await;
+        }
+    }
+
+    /// Decides and commits a request or, without one, a tick.
+    ///
+    /// # Errors
+    ///
+    /// A temporary refusal: this member does not lead, lacks a quorum or is overloaded, or a condition of the entry failed.
+    pub(super) async fn decide(
+        self: Arc<Self>,
+        request: Option<FleetRequest>,
+    ) -> Result<FleetReply, Refusal> {
+        let term = self.find_own_term().ok_or(NOT_LEADER)?;
+        if request
+            .as_ref()
+            .is_some_and(|request| self.needs_fresh_reports(request))
+        {
+            self.gather_reports().await;
+        }
+
+        // The barrier applies the entries of earlier leaders, and keeps the timers from running without a quorum.
+        self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
+        let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
+        let mut current = locking.await.map_err(|_| Refusal::Busy)?;
+        if self.find_own_term() != Some(term) {
+            return Err(NOT_LEADER);
+        }
+        if current.term != term {
+            *current = TermCoordinator {
+                term,
+                coordinator: Coordinator::default(),
+            };
+        }
+
+        // Use a task, so that a client that disconnects cannot release the lock while its entry is in flight.
+        let author = find_author();
+        let deciding = tokio::spawn(async move {
+            // Commit pending observations first, so that the history and the operator get the command's own effect.
+            if author.is_some() {
+                self.decide_and_commit(&mut current, None, None).await?;
+            }
+            self.decide_and_commit(&mut current, request.as_ref(), author.as_ref())
+                .await
+        });
+        deciding.await.map_err(|_| Refusal::LeadershipLost)?
+    }
+
+    async fn decide_and_commit(
+        &self,
+        current: &mut TermCoordinator,
+        request: Option<&FleetRequest>,
+        author: Option<&Author>,
+    ) -> Result<FleetReply, Refusal> {
+        let store = self.handle.applied().store.clone();
+        let table = store.records().table().ok_or(NOT_LEADER)?;
+        if let Some(name) = table.find_unreadable() {
+            return Ok(FleetReply::Unable(format!(
+                "the leader cannot read the record {name}, which a later release may have written: \
+                 upgrade all members to the same release"
+            )));
+        }
+
+        let decision = match self.evaluate(&mut current.coordinator, &store, table.state(), request)
+        {
+            Ok(decision) => decision,
+            Err(refusal) => return Ok(refusal.into()),
+        };
+        let state = decision.state.as_ref().unwrap_or(table.state());
+        self.is_busy
+            .store(current.coordinator.is_busy(state), Ordering::Relaxed);
+
+        let entries = to_entries(&store, current.term, &decision, request);
+        drop(store);
+
+        let mut response = Box::new(decision.response);
+        for entry in &entries {
+            self.commit(entry, author).await?;
+            response.revision = entry.update.revision + 1;
+        }
+        Ok(FleetReply::Decided {
+            response,
+            has_changed: !entries.is_empty(),
+        })
+    }
+
+    fn evaluate(
+        &self,
+        coordinator: &mut Coordinator,
+        store: &Store,
+        state: &FleetState,
+        request: Option<&FleetRequest>,
+    ) -> Result<Decision, rollout::Refusal> {
+        let fleet = observe_fleet(store, &self.reports);
+        let observed = Observations {
+            now: self.started.elapsed(),
+            unix_time: unix_time(),
+            hosts: &fleet.hosts,
+            list_announcements: &|directory| store.list_announcements(directory),
+            find_failing_follower: &|key| fleet.find_failing_follower(key),
+            holds_reboot_lock: &|host| holds_reboot_lock(store, host),
+        };
+        coordinator.decide(state, &observed, request)
+    }
+
+    /// Commits an entry. One that times out may still be applied, but the next decision then fails on its revision.
+    async fn commit(&self, entry: &FleetDecision, author: Option<&Author>) -> Result<(), Refusal> {
+        let mut command = encode_decision(entry);
+        if let Some(author) = author {
+            command = encode_authored(author, &command);
+        }
+
+        match self.handle.write_encoded(command).await {
+            Ok(written) if written.result.is_ok() => Ok(()),
+            Ok(_) => Err(Refusal::Busy),
+            Err(_) => Err(Refusal::LeadershipLost),
+        }
+    }
+
+    /// Returns whether a tick has anything to observe. A cluster that only stores keys is spared its barrier.
+    fn has_fleet(&self) -> bool {
+        let has_records = self.handle.applied().store.records().is_used();
+        has_records
+            || self
+                .reports
+                .list_heard()
+                .into_iter()
+                .any(|heard| !heard.report.items.services.is_empty())
+    }
+
+    /// Returns the current term if this member leads a cluster that has a coordinator.
+    fn find_own_term(&self) -> Option<u64> {
+        let applied = self.handle.applied();
+        let coordinates =
+            applied.raft_status.role == Role::Leader && applied.store.has_coordinator();
+        coordinates.then_some(applied.raft_status.term)
+    }
+
+    /// Returns whether a request may take an instance down, or ends a turn that the next host waits for.
+    fn needs_fresh_reports(&self, request: &FleetRequest) -> bool {
+        let FleetRequest::Change(change) = request else {
+            return true;
+        };
+        let Change::Step {
+            group,
+            host,
+            request,
+            origin,
+            ..
+        } = &**change
+        else {
+            return matches!(
+                **change,
+                Change::Drain {
+                    reason: Some(_),
+                    ..
+                } | Change::Reboot(_)
+            );
+        };
+
+        let records = self.handle.applied().store.records().clone();
+        let names_instances = origin
+            .as_ref()
+            .is_some_and(|origin| !origin.services.is_empty());
+        let knows_instances = records.table().is_some_and(|table| {
+            table
+                .state()
+                .hosts
+                .values()
+                .any(|record| !record.instances.is_empty())
+        });
+
+        let asks = matches!(request.step, RolloutStep::Ask { .. });
+        let has_turn = records
+            .find_hook(group, host)
+            .is_some_and(|hook| hook.has_turn);
+        (names_instances || knows_instances) && (asks || has_turn) && !request.is_urgent()
+    }
+
+    /// Asks the other members for their reports, and waits briefly.
+    async fn gather_reports(self: &Arc<Self>) {
+        let limit = if self.lacks_member.load(Ordering::Relaxed) {
+            DEGRADED_GATHER_TIMEOUT
+        } else {
+            GATHER_TIMEOUT
+        };
+
+        // Use a task, so that the reports of a distant member still arrive for a later decision. It has its own timeout.
+        let this = self.clone();
+        let gathering = tokio::spawn(async move {
+            let unreached = this.reports.gather().await;
+            this.lacks_member
+                .store(!unreached.is_empty(), Ordering::Relaxed);
+        });
+        let _ = timeout(limit, gathering).await;
+    }
+}

@@ -1,0 +1,172 @@
+//! The requests that begin and end drains, for an operator or for a reboot.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+
+use super::Service;
+use super::records::{RecordError, to_origin};
+use super::returns::list_services;
+use super::rollout_rights::to_trust;
+use crate::access::{Need, Principal};
+use crate::fleet::rollout::{
+    Cause, Change, DrainOrder, FleetRequest, REBOOT_LOCK, RebootRequest, Refusal, Response, Verdict,
+};
+use crate::membership::reports::Reports;
+
+/// The longest delay of a drain for the latest report of its host. The leader adds the services that it has missed.
+const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The longest wait with [`DrainMode::Wait`]. It is well below the 30 s for which released clients wait for a response.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The handling of an operator's drain that the rules do not allow yet. It is the query parameter `mode`, because members
+/// of earlier releases refuse unknown fields in a [`DrainOrder`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DrainMode {
+    /// The member waits briefly, and then responds with an error. This is the default.
+    Wait,
+    /// The member responds with [`Verdict::Wait`] at once.
+    Try,
+    /// The host is drained anyway.
+    Force,
+}
+
+impl Service {
+    /// Begins or ends a drain of the caller's own host. Only that of a reboot needs less than root.
+    pub(crate) async fn drain_own_host(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        host: String,
+        order: DrainOrder,
+        mode: DrainMode,
+    ) -> Result<Response, RecordError> {
+        let store = self.read_latest().await?;
+        let may = |need, key| store.access().allows(caller, need, key);
+        let may_reboot = matches!(caller, Principal::Host(_)) || may(Need::Write, REBOOT_LOCK);
+        let is_allowed = order.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
+        if !is_allowed || !store.hosts().admits(caller) {
+            return Err(RecordError::Denied);
+        }
+
+        // Copies that share a machine id would all take the reboot lock for their own.
+        let is_reboot = order.cause == Cause::Reboot && order.reason.is_some();
+        if is_reboot && !store.has_member_named(&host) && reports.is_contested(&host) {
+            return Err(Refusal::Copied(host).into());
+        }
+
+        let Some(queue) = order
+            .queue
+            .as_ref()
+            .filter(|_| order.cause == Cause::Reboot)
+        else {
+            let reports = to_trust(&store, caller).is_trusted().then_some(reports);
+            return self.drain(host, order, mode, reports).await;
+        };
+
+        let mut services = self.list_reported_services(reports, &host, false);
+        services.extend_from_slice(&queue.services);
+        let change = Change::Reboot(RebootRequest {
+            host: host.clone(),
+            reason: order.reason,
+            seen: order.seen.unwrap_or_else(|| self.records_revision()),
+            is_overdue: queue.is_overdue,
+            origin: to_origin(&store, caller, &services),
+        });
+        let mut response = self.change_records(&change).await?;
+        self.add_news(&mut response, &host, None, false);
+        Ok(response)
+    }
+
+    /// Begins or ends a drain. With `reports`, which have its services, the host counts as drained or out for others.
+    pub(crate) async fn drain(
+        &self,
+        host: String,
+        order: DrainOrder,
+        mode: DrainMode,
+        reports: Option<&Reports>,
+    ) -> Result<Response, RecordError> {
+        let started = Instant::now();
+        loop {
+            let response = self.try_drain(&host, &order, mode, reports).await?;
+            let Verdict::Wait(obstacle) = &response.verdict else {
+                return Ok(response);
+            };
+            if mode == DrainMode::Try {
+                return Ok(response);
+            }
+
+            // Respond with an error, because a script may take status 200 for a drained host.
+            let blocker = response.blocker.as_ref();
+            let reason =
+                blocker.map_or_else(|| obstacle.to_string(), |blocker| blocker.reason.clone());
+            if order.cause == Cause::Reboot {
+                return Err(RecordError::Postponed(format!(
+                    "{host} may not reboot yet: {reason}"
+                )));
+            }
+            if started.elapsed() >= WAIT_MAX || blocker.is_some_and(|blocker| blocker.is_stuck) {
+                return Err(RecordError::Conflict(format!(
+                    "{host} is not drained: {reason}; try again later, or drain it anyway with \
+                     etcdctl host drain --force of release 0.4.0 or later, or with ?mode=force"
+                )));
+            }
+
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn try_drain(
+        &self,
+        host: &str,
+        order: &DrainOrder,
+        mode: DrainMode,
+        reports: Option<&Reports>,
+    ) -> Result<Response, RecordError> {
+        let is_operator = order.cause == Cause::Operator;
+        let has_coordinator = self.applied().store.has_coordinator();
+        let reports = reports.filter(|_| self.applied().store.has_rule());
+        let seen = || order.seen.unwrap_or_else(|| self.records_revision());
+
+        if is_operator && let Some(reason) = &order.reason {
+            if has_coordinator && mode == DrainMode::Force {
+                let request = FleetRequest::ForcedDrain {
+                    host: host.to_owned(),
+                    reason: reason.clone(),
+                    seen: seen(),
+                };
+                return Ok(self.coordinate(&request).await?.response);
+            }
+            if !has_coordinator && let Some(reports) = reports {
+                let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
+            }
+        }
+
+        let change = Change::Drain {
+            host: host.to_owned(),
+            cause: order.cause,
+            reason: order.reason.clone(),
+            seen: seen(),
+            services: reports
+                .map(|reports| self.list_reported_services(reports, host, is_operator)),
+        };
+        self.change_records(&change).await
+    }
+
+    /// Lists the services that a request takes from its host's report. A coordinator gets none, because it reads the
+    /// reports itself and checks the rights of their senders.
+    pub(super) fn list_reported_services(
+        &self,
+        reports: &Reports,
+        host: &str,
+        with_stopped: bool,
+    ) -> Vec<String> {
+        if self.applied().store.has_coordinator() {
+            return Vec::new();
+        }
+        list_services(reports, host, with_stopped)
+    }
+}

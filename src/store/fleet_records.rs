@@ -1,0 +1,301 @@
+//! The records of rollouts and drains, and the queries that have the same meaning at every cluster version.
+
+use crate::fleet::rollout::coordinator::Queue;
+use crate::fleet::rollout::legacy::{Records, Registration, TurnQueue};
+use crate::fleet::rollout::state::{Participant, RecordTable, Rollout};
+use crate::fleet::rollout::{
+    Cause, Group, ListAnnounced, Obstacle, OwnRecords, StepTrust, TurnNews, View,
+};
+
+/// The records in the form of the cluster's version.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FleetRecords {
+    /// Up to version 5, each member runs the rules when it applies an entry.
+    Legacy(Records),
+    /// From version 6 on, members store what the leader has decided.
+    Table(RecordTable),
+}
+
+/// One host's hook in a rollout.
+#[derive(Clone, Copy)]
+pub(crate) struct RegisteredHook<'a> {
+    /// Its keys, other than the one that names the rollout.
+    pub(crate) keys: &'a [String],
+    /// The labels of the keys that hold its templates.
+    pub(crate) source_keys: &'a [String],
+    pub(crate) recursive: bool,
+    pub(crate) trust: StepTrust,
+    pub(crate) has_failed: bool,
+    pub(crate) has_turn: bool,
+    /// The run of the host's daemon that has the turn.
+    pub(crate) holder: Option<u64>,
+}
+
+/// The queue of turns and reboots at one moment.
+pub(crate) enum FleetQueue<'a> {
+    Legacy(TurnQueue<'a>),
+    Table(Queue<'a>),
+}
+
+impl Default for FleetRecords {
+    fn default() -> Self {
+        Self::Legacy(Records::default())
+    }
+}
+
+impl FleetRecords {
+    /// Returns the records of a cluster below version 6.
+    pub(crate) fn legacy(&self) -> Option<&Records> {
+        match self {
+            Self::Legacy(records) => Some(records),
+            Self::Table(_) => None,
+        }
+    }
+
+    /// Returns the records of a cluster at version 6 or later.
+    pub(crate) fn table(&self) -> Option<&RecordTable> {
+        match self {
+            Self::Legacy(_) => None,
+            Self::Table(table) => Some(table),
+        }
+    }
+
+    /// Returns the number of changes, plus one.
+    pub(crate) fn revision(&self) -> u64 {
+        match self {
+            Self::Legacy(records) => records.revision,
+            Self::Table(table) => table.state().revision,
+        }
+    }
+
+    /// Returns the revision at which a drain last changed.
+    pub(crate) fn drain_revision(&self) -> u64 {
+        match self {
+            Self::Legacy(records) => records.drained,
+            Self::Table(table) => table.state().drained,
+        }
+    }
+
+    /// Returns whether any change was applied.
+    pub(crate) fn is_used(&self) -> bool {
+        self.revision() > 1
+    }
+
+    /// Returns whether a host has any record.
+    pub(crate) fn has_host(&self, host: &str) -> bool {
+        match self {
+            Self::Legacy(records) => records.has_host(host),
+            Self::Table(table) => table.state().has_host(host),
+        }
+    }
+
+    /// Lists the records of one host.
+    pub(crate) fn own(&self, host: &str) -> OwnRecords {
+        match self {
+            Self::Legacy(records) => records.own(host),
+            Self::Table(table) => table.state().own(host),
+        }
+    }
+
+    /// Returns the reason of a host's drain.
+    pub(crate) fn find_drain(&self, host: &str, cause: Cause) -> Option<&String> {
+        match self {
+            Self::Legacy(records) => records.drains.get(&(host.to_owned(), cause)),
+            Self::Table(table) => table.state().hosts.get(host)?.drains.get(&cause),
+        }
+    }
+
+    /// Lists the hosts that others may wait for outside a rollout: for an absence, a queued reboot or an instance.
+    pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
+        match self {
+            Self::Legacy(records) => records
+                .absences
+                .keys()
+                .chain(records.reboots.keys())
+                .collect(),
+            Self::Table(table) => table
+                .state()
+                .hosts
+                .iter()
+                .filter(|(_, record)| {
+                    record.absence.is_some()
+                        || record.reboot.is_some()
+                        || !record.instances.is_empty()
+                })
+                .map(|(host, _)| host)
+                .collect(),
+        }
+    }
+
+    pub(crate) fn list_rollouts(&self) -> Vec<&Group> {
+        match self {
+            Self::Legacy(records) => records.rollouts.keys().collect(),
+            Self::Table(table) => table.state().rollouts.keys().collect(),
+        }
+    }
+
+    /// Lists the hooks of a rollout, in the order of their hosts' names.
+    pub(crate) fn list_hooks(&self, group: &Group) -> Vec<(&String, RegisteredHook<'_>)> {
+        match self {
+            Self::Legacy(records) => records
+                .rollouts
+                .get(group)
+                .into_iter()
+                .flat_map(|rollout| &rollout.hosts)
+                .map(|(host, registration)| (host, registration.into()))
+                .collect(),
+            Self::Table(table) => table
+                .state()
+                .rollouts
+                .get(group)
+                .into_iter()
+                .flat_map(|rollout| &rollout.participants)
+                .map(|(host, participant)| (host, participant.into()))
+                .collect(),
+        }
+    }
+
+    pub(crate) fn find_hook(&self, group: &Group, host: &str) -> Option<RegisteredHook<'_>> {
+        Some(match self {
+            Self::Legacy(records) => records.rollouts.get(group)?.hosts.get(host)?.into(),
+            Self::Table(table) => table.state().participant(host, group)?.into(),
+        })
+    }
+
+    /// Returns the halt that keeps a client, which takes no part in the rollout, from a view.
+    pub(crate) fn find_halt(&self, group: &Group, host: &str, view: &View) -> Option<Obstacle> {
+        match self {
+            Self::Legacy(records) => records.rollouts.get(group)?.find_halt(host, view),
+            Self::Table(table) => table.state().rollouts.get(group)?.find_halt(host, view),
+        }
+    }
+
+    /// Returns the host whose failure halts a rollout now.
+    pub(crate) fn find_halting_host(&self, group: &Group) -> Option<&str> {
+        match self {
+            Self::Legacy(records) => {
+                let halt = records.rollouts.get(group)?.halt.as_ref();
+                Some(&halt.filter(|halt| halt.ended.is_none())?.host)
+            }
+            Self::Table(table) => Some(&table.state().rollouts.get(group)?.active_halt()?.host),
+        }
+    }
+
+    /// Lists the further keys of the hooks that have caused the present and the ended halt of a rollout.
+    pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
+        match self {
+            Self::Legacy(records) => records
+                .rollouts
+                .get(group)
+                .and_then(|rollout| rollout.halt.as_ref()?.detail.as_ref())
+                .map(|detail| detail.keys.clone())
+                .unwrap_or_default(),
+            Self::Table(table) => table
+                .state()
+                .rollouts
+                .get(group)
+                .into_iter()
+                .flat_map(Rollout::halts)
+                .flat_map(|halt| halt.hook.keys.clone())
+                .collect(),
+        }
+    }
+
+    /// Returns the view that a new host applies during a halt.
+    pub(crate) fn find_last_good(&self, group: &Group, host: &str) -> Option<&View> {
+        match self {
+            Self::Legacy(records) => {
+                let rollout = records.rollouts.get(group)?;
+                rollout.find_last_good(rollout.hosts.get(host)?)
+            }
+            Self::Table(table) => {
+                let rollout = table.state().rollouts.get(group)?;
+                rollout.find_last_good(rollout.participants.get(host)?)
+            }
+        }
+    }
+
+    /// Evaluates the queue, which costs in proportion to the number of hosts.
+    pub(crate) fn to_queue<'a>(&'a self, list_announced: ListAnnounced<'a>) -> FleetQueue<'a> {
+        match self {
+            Self::Legacy(records) => FleetQueue::Legacy(TurnQueue::new(records, list_announced)),
+            Self::Table(table) => FleetQueue::Table(Queue::new(table.state(), list_announced)),
+        }
+    }
+
+    /// Converts the records to the form of cluster version 6, unless they have it.
+    pub(super) fn migrate(&mut self) {
+        if let Self::Legacy(records) = self {
+            *self = Self::Table(records.migrate());
+        }
+    }
+
+    /// Prepares for the hosts of a lost history, after a restore has skipped to this index and revision.
+    pub(super) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        match self {
+            Self::Legacy(records) => records.recover(v2_index, v3_revision),
+            Self::Table(table) => table.recover(v2_index, v3_revision),
+        }
+    }
+
+    /// Moves the records of a renamed member.
+    pub(super) fn rename(&mut self, old: &str, new: &str) {
+        match self {
+            Self::Legacy(records) => records.rename(old, new),
+            Self::Table(table) => table.rename(old, new),
+        }
+    }
+}
+
+impl<'a> From<&'a Registration> for RegisteredHook<'a> {
+    fn from(registration: &'a Registration) -> Self {
+        Self {
+            keys: &registration.standing.keys,
+            source_keys: &registration.standing.source_keys,
+            recursive: registration.recursive,
+            trust: registration.standing.trust,
+            has_failed: registration.phase.is_failure(),
+            has_turn: registration.turn.is_some(),
+            holder: registration.holder,
+        }
+    }
+}
+
+impl<'a> From<&'a Participant> for RegisteredHook<'a> {
+    fn from(participant: &'a Participant) -> Self {
+        Self {
+            keys: &participant.hook.keys,
+            source_keys: &participant.hook.source_keys,
+            recursive: participant.hook.recursive,
+            trust: participant.hook.trust,
+            has_failed: participant.state.phase().is_failure(),
+            has_turn: participant.has_turn(),
+            holder: participant.state.turn().and_then(|turn| turn.holder),
+        }
+    }
+}
+
+impl FleetQueue<'_> {
+    pub(crate) fn is_empty(&self) -> bool {
+        match self {
+            Self::Legacy(queue) => queue.is_empty(),
+            Self::Table(queue) => queue.is_empty(),
+        }
+    }
+
+    /// Returns the status of a hook or, without a group, of a reboot.
+    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
+        match self {
+            Self::Legacy(queue) => queue.news(host, group),
+            Self::Table(queue) => queue.news(host, group),
+        }
+    }
+
+    /// Returns the reason why a waiter may not begin.
+    pub(crate) fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
+        match self {
+            Self::Legacy(queue) => queue.find_obstacle(host, group),
+            Self::Table(queue) => queue.find_obstacle(host, group),
+        }
+    }
+}

@@ -1,8 +1,9 @@
-//! The view of all hosts.
+//! The view of all hosts, and the followers of an announcement.
 
 use super::{Client, Request};
-use crate::fleet::report::FLEET_PATH;
+use crate::api::Api;
 use crate::fleet::report::view::View;
+use crate::fleet::report::{FLEET_PATH, FOLLOWERS_PATH, FollowerProgress};
 
 /// The failure to read the view.
 #[derive(Debug, thiserror::Error)]
@@ -39,6 +40,32 @@ impl Client {
                     .trim()
                     .escape_debug()
             ))),
+        }
+    }
+
+    /// Waits for less than a second until all followers of a key have applied its changes up to `index`, and returns
+    /// those that have not.
+    ///
+    /// # Errors
+    ///
+    /// [`FleetError::Unsupported`] from a member before 0.4.0 or another kind of server, and [`FleetError::Denied`] unless the
+    /// caller may write the key. After any other error, a retry may succeed.
+    pub(crate) async fn wait_for_followers(
+        &self,
+        api: Api,
+        key: &str,
+        index: u64,
+    ) -> Result<FollowerProgress, FleetError> {
+        let api = api.name();
+        let key = String::from_iter(form_urlencoded::byte_serialize(key.as_bytes()));
+        let path = format!("{FOLLOWERS_PATH}?api={api}&key={key}&index={index}");
+
+        let response = self.send(&Request::page(&path)).await?;
+        match response.status {
+            200 => serde_json::from_slice(&response.body).map_err(|_| FleetError::Unsupported),
+            401 | 403 => Err(FleetError::Denied),
+            408 | 429 | 500 | 502..=504 => Err(FleetError::Other(response.to_error().to_string())),
+            _ => Err(FleetError::Unsupported),
         }
     }
 }

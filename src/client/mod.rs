@@ -14,7 +14,7 @@ mod error;
 pub(crate) mod error_code;
 mod failover;
 mod fault;
-mod fleet;
+pub(crate) mod fleet;
 mod history;
 mod probe;
 mod proxied;

@@ -9,7 +9,7 @@ use http_body_util::Full;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, Uri};
 use jiff::Timestamp;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -26,12 +26,16 @@ use crate::fleet::report::{
 use crate::host::log_limit::RepeatFilter;
 use crate::http::proxy::{Upstream, mark_instance};
 use crate::membership::enrolment::Verdict;
+use crate::membership::reports::watch_own_report;
 use crate::net::tls::{Acceptor, Connector};
 use crate::transport::http;
 use crate::wal::{RealDisk, load_statuses, save_statuses};
 
 /// The time between two reports of a standby, and between two attempts of a worker to find a member that takes reports.
 const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The shortest time between two reports. Changes within it share the next one.
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest delay until a member saves a status that has changed without a push.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -82,12 +86,11 @@ pub(super) fn keep_statuses(
         }
         Err(error) => warn!(%error, "last statuses of this host not restored"),
     }
-    let pushed = Arc::new(Notify::new());
-    let signal = pushed.clone();
-    reporter.set_on_push(move || signal.notify_one());
+
+    let mut changes = watch_own_report(&reporter);
     async move {
         loop {
-            let _ = timeout(SAVE_INTERVAL, pushed.notified()).await;
+            let _ = timeout(SAVE_INTERVAL, changes.changed()).await;
             let (json, disk) = (summarize(reporter.report().items), disk.clone());
             if json != saved && handle.applied().store.version() >= ClusterVersion::V4 {
                 saved.clone_from(&json);
@@ -99,7 +102,7 @@ pub(super) fn keep_statuses(
     }
 }
 
-/// The reports of a worker. Its poll of a member carries their digest; a report is sent only if that member lacks it.
+/// The reports of a worker. Its poll of a member carries their digest; a report is sent if it changes, or that member lacks it.
 pub(super) struct WorkerReports {
     reporter: Arc<Reporter>,
     /// The last member that was polled, and its response to the heartbeat.
@@ -134,11 +137,17 @@ impl WorkerReports {
         self.polled.send_replace(Some((member.clone(), result)));
     }
 
-    /// Sends the report whenever a member wants it, without delaying the polls. Never returns.
+    /// Sends the report whenever it changes or a member wants it, without delaying the polls. Never returns.
     pub(super) async fn run(self: Arc<Self>, upstream: Arc<Upstream>) {
         let (mut polled, mut refusals) = (self.polled.subscribe(), RepeatFilter::default());
         let mut substitute = 0;
-        while polled.changed().await.is_ok() {
+        let mut changes = watch_own_report(&self.reporter);
+
+        loop {
+            let has_changed = tokio::select! {
+                _ = polled.changed() => false,
+                _ = changes.changed() => true,
+            };
             let Some((mut member, mut result)) = polled.borrow_and_update().clone() else {
                 continue;
             };
@@ -157,13 +166,16 @@ impl WorkerReports {
                     substitute += 1;
                     sleep(INTERVAL).await;
                 }
-                Some(result) if result == KNOWN => log_refusal(&mut refusals, None),
-                Some(result) if result == WANTED => {
+                Some(result) if result == KNOWN && !has_changed => log_refusal(&mut refusals, None),
+                Some(result) if result == KNOWN || result == WANTED => {
+                    changes.mark_unchanged();
+
                     // After a failure the next poll shows that it is still wanted.
                     let request = make_put(&self.reporter.report());
                     if let Ok(response) = fetch(&upstream, &member, request).await {
                         log_refusal(&mut refusals, read_refusal(response.body()).as_deref());
                     }
+                    sleep(REPORT_PAUSE).await;
                 }
                 Some(reason) => log_refusal(&mut refusals, reason.to_str().ok()),
             }
@@ -192,6 +204,8 @@ pub(super) async fn report_as_standby(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (mut address, mut refusals) = (None, RepeatFilter::default());
+    let mut changes = watch_own_report(&reporter);
+
     loop {
         let report = reporter.report();
         if report.role != Role::Standby {
@@ -207,7 +221,9 @@ pub(super) async fn report_as_standby(
         {
             log_refusal(&mut refusals, read_refusal(&response.body).as_deref());
         }
-        sleep(INTERVAL).await;
+
+        sleep(REPORT_PAUSE).await;
+        let _ = timeout(INTERVAL.saturating_sub(REPORT_PAUSE), changes.changed()).await;
     }
 }
 

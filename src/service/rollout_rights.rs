@@ -1,11 +1,15 @@
 //! The permissions for rollouts and drains, and the redaction of their listing.
 
+use std::sync::Arc;
+
 use super::Scope;
 use super::rights::may_read;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
-use crate::fleet::rollout::{Gap, ListedRollout, Overview, Refusal, StepTrust};
+use crate::fleet::report::Role;
+use crate::fleet::report::table::HeardReport;
+use crate::fleet::rollout::{Gap, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
 /// Lists the rollouts of which the caller may read a key, or one of `prefixes` that overlaps a key.
@@ -28,7 +32,18 @@ pub(super) fn list_visible(
             || readable.iter().any(|(_, prefix)| rollout.overlaps(prefix))
     });
     if !may_read_drains(store, caller) {
-        (overview.drains, overview.out, overview.reboots) = Default::default();
+        overview.drains.clear();
+        overview.out.clear();
+        overview.reboots.clear();
+        hide_instances(store, caller, &mut overview);
+
+        // Only root may read the output that 0.3.0 has stored.
+        for rollout in &mut overview.rollouts {
+            for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
+                halt.is_output_withheld = halt.output.take().is_some();
+            }
+        }
+
         for rollout in overview.rollouts.iter_mut().filter(|_| store.has_rule()) {
             redact(store, caller, rollout);
         }
@@ -36,25 +51,67 @@ pub(super) fn list_visible(
     overview
 }
 
-/// Removes digests and output unless the caller may read all keys that they come from: a digest confirms a guessed value.
+/// Removes the instances, and masks their keys in all reasons unless the caller may read them. The last segment of a key can
+/// be an address, whereas the names of services and hosts are no secret to those who follow a rollout.
+fn hide_instances(store: &Store, caller: &Principal, overview: &mut Overview) {
+    let mut texts = Vec::from_iter(overview.rollouts.iter_mut().flat_map(list_reasons));
+    texts.retain(|text| text.contains('/'));
+
+    // Mask long keys first, because a key may begin with another.
+    let mut instances = std::mem::take(&mut overview.instances);
+    instances.sort_by_key(|instance| std::cmp::Reverse(instance.key.len()));
+
+    for instance in instances {
+        let key = format!("/{}", instance.key.trim_start_matches('/'));
+        let (directory, name) = key.rsplit_once('/').unwrap_or_default();
+        let is_readable = |api| may_use_key(store, caller, Permission::Read, api, &key);
+        if name == instance.host || is_readable(Api::V2) || is_readable(Api::V3) {
+            continue;
+        }
+
+        for text in texts.iter_mut().filter(|text| text.contains(&key)) {
+            **text = text.replace(&key, &format!("{directory}/*"));
+        }
+    }
+}
+
+/// Lists the texts of a rollout that can name an announcement.
+fn list_reasons(rollout: &mut ListedRollout) -> Vec<&mut String> {
+    let halts = rollout.halt.iter_mut().chain(&mut rollout.ended_halt);
+    let mut texts = Vec::from_iter(halts.map(|halt| &mut halt.reason));
+
+    for host in &mut rollout.hosts {
+        texts.extend(&mut host.reason);
+        texts.extend(&mut host.wait_reason);
+        texts.extend(host.service_fault.as_mut().map(|fault| &mut fault.reason));
+
+        if let Some(Obstacle::Halted { reason, .. }) = &mut host.waits_for {
+            texts.push(reason);
+        }
+        if let Some(blocker) = &mut host.blocker {
+            texts.push(&mut blocker.reason);
+            texts.extend(&mut blocker.consequence);
+        }
+    }
+    texts
+}
+
+/// Removes digests unless the caller may read all keys that they come from: a digest confirms a guessed value.
 fn redact(store: &Store, caller: &Principal, listed: &mut ListedRollout) {
     let group = &listed.group;
-    let Some(rollout) = store.records().rollouts.get(group) else {
-        return;
-    };
+    let hooks = store.records().list_hooks(group);
     let is_hidden = |more: &[String], recursive| {
         let mut keys = more.iter().chain([&group.key]);
         !keys.all(|key| may_read_all(store, caller, (group.api, key), recursive))
     };
-    for (host, own) in listed.hosts.iter_mut().zip(rollout.hosts.values()) {
-        if !host.is_held() && is_hidden(&own.standing.keys, own.recursive) {
+    for (host, (_, hook)) in listed.hosts.iter_mut().zip(hooks) {
+        if !host.is_held() && is_hidden(hook.keys, hook.recursive) {
             host.state.clear();
         }
     }
-    let detail = rollout.halt.as_ref().and_then(|halt| halt.detail.as_ref());
-    if is_hidden(detail.map_or(&[][..], |one| &one.keys), true) {
+    if is_hidden(&store.records().list_halt_keys(group), true) {
         for halt in listed.halt.iter_mut().chain(&mut listed.ended_halt) {
-            (halt.state, halt.output) = Default::default();
+            halt.state.clear();
         }
     }
 }
@@ -96,6 +153,52 @@ fn may_read_below(store: &Store, caller: &Principal, api: Api, key: &str) -> boo
             rights.permits(Permission::Read, &KeyRange::prefix(below.as_bytes()))
         }),
     }
+}
+
+/// Returns whether the caller may read or write one key.
+pub(super) fn may_use_key(
+    store: &Store,
+    caller: &Principal,
+    permission: Permission,
+    api: Api,
+    key: &str,
+) -> bool {
+    match api {
+        Api::V2 => {
+            let need = if permission == Permission::Read {
+                Need::Read
+            } else {
+                Need::Write
+            };
+            store.hosts().admits(caller) && store.access().allows(store.subject(caller), need, key)
+        }
+        Api::V3 => store
+            .rights(caller)
+            .is_ok_and(|rights| rights.permits_key(permission, key.as_bytes())),
+    }
+}
+
+/// Returns the identity whose rights a report has, or none if the report must not influence any decision.
+pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Principal> {
+    let report = &heard.report;
+    let is_open = !store.access().enabled;
+
+    // A member stores its own report. That stays valid after its removal, and shows that the host has become silent.
+    if report.role == Role::Member {
+        return Some(Principal::Root);
+    }
+
+    if let Some(host) = store.hosts().get(&report.name) {
+        // Members of all releases accept a report under an enrolled name only with that host's key. One that is known to be
+        // unproven is from before the enrolment.
+        let is_own = is_open || heard.is_proven != Some(false);
+        let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
+        let identity = Arc::new(host.enrolment.identity.clone());
+        return (is_own && is_worker).then_some(Principal::Host(identity));
+    }
+
+    let is_proven_standby = report.role == Role::Standby && heard.is_proven == Some(true);
+    (is_open || is_proven_standby).then_some(Principal::Root)
 }
 
 pub(super) fn to_trust(store: &Store, caller: &Principal) -> StepTrust {

@@ -13,7 +13,10 @@ use super::status::{self, EXTENSION, HookStatus, Statuses};
 use crate::client::report::Publisher;
 use crate::host::atomic_file;
 
-/// The shortest time between two reports.
+/// The delay before a change of a follower is reported. Further changes within it share the report.
+const FOLLOWER_DELAY: Duration = Duration::from_millis(20);
+
+/// The time between two regular reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The name of the watch of `exec-watch`, which is not a hook.
@@ -32,6 +35,8 @@ pub(super) struct Notify {
     sent: RefCell<String>,
     /// None for `exec-watch`.
     publisher: Option<Publisher>,
+    /// The signal that a follower has changed, which announcers may be waiting for.
+    follower_changed: tokio::sync::Notify,
 }
 
 impl Notify {
@@ -44,6 +49,7 @@ impl Notify {
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
             publisher: None,
+            follower_changed: tokio::sync::Notify::new(),
         }
     }
 
@@ -86,7 +92,14 @@ impl Notify {
             }
         });
         self.changed.borrow_mut().insert(String::from(name));
-        change(status)
+
+        let now = status::now();
+        let follower_before = status.to_follower(now);
+        let result = change(status);
+        if status.to_follower(now) != follower_before {
+            self.follower_changed.notify_one();
+        }
+        result
     }
 
     /// Remove the status of a hook that no longer exists.
@@ -106,7 +119,11 @@ impl Notify {
         let every = limit.map_or(REPORT_EVERY, |limit| REPORT_EVERY.min(limit / 2));
         let mut clock = tokio::time::interval(every.max(Duration::from_millis(1)));
         loop {
-            clock.tick().await;
+            tokio::select! {
+                _ = clock.tick() => {}
+                () = self.follower_changed.notified() => tokio::time::sleep(FOLLOWER_DELAY).await,
+            }
+
             if limit.is_some() {
                 send(&[NotifyState::Watchdog]);
             }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::fleet::report::{DEAD, Item, Items, Level, NOT_RUNNING};
+use crate::fleet::report::{
+    DEAD, FollowerFacts, Item, Items, Level, NOT_RUNNING, StepOutput, UP_TO_DATE,
+};
 use crate::plural::counted;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +19,9 @@ const NAMED_MAX: usize = 4;
 
 /// The seconds that a hook may take to reach its keys before that is a problem.
 const STARTING_FOR: u64 = 10;
+
+/// The seconds without its keys after which a follower is failing. A change of the leader takes less.
+const CUT_OFF_MAX: u64 = 10;
 
 /// Statuses by the names of their hooks.
 pub(crate) type Statuses = BTreeMap<String, HookStatus>;
@@ -39,6 +44,9 @@ pub(crate) struct HookStatus {
     pub(crate) is_cut_off: bool,
     /// The error that keeps it from its keys.
     pub(crate) cut_off_by: Option<String>,
+    /// When that error began.
+    #[serde(skip)]
+    pub(crate) cut_off_since: Option<u64>,
     /// The warning that its user may read only a part of its keys.
     pub(crate) unreadable: Option<String>,
     /// The warning that it has no keys, while the other keyspace or spelling has some.
@@ -77,6 +85,12 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
+    /// Its keys and its progress, if announcers wait for it. [`HookStatus::to_follower`] adds whether it is failing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) follower: Option<FollowerFacts>,
+    /// The output of its last failure in a rollout. It is not in the status file, which all users can read.
+    #[serde(skip)]
+    pub(crate) output: Option<StepOutput>,
 }
 
 /// The reason why a hook does not follow its cluster.
@@ -147,7 +161,7 @@ impl Condition {
             Self::Queued => "waiting for its turn",
             Self::Running => "running",
             Self::Partial => "partly up to date",
-            Self::UpToDate => "up to date",
+            Self::UpToDate => UP_TO_DATE,
         }
     }
 
@@ -216,6 +230,26 @@ impl HookStatus {
         self.should_run && self.process.is_none()
     }
 
+    /// Returns what announcers need to know about it; none if it is no follower, or was stopped deliberately.
+    pub(super) fn to_follower(&self, now: u64) -> Option<FollowerFacts> {
+        let facts = self.follower.clone()?;
+        if self.process.is_none() && !self.should_run {
+            return None;
+        }
+
+        let has_lost_keys = self
+            .cut_off_since
+            .is_some_and(|since| now >= since + CUT_OFF_MAX);
+        let has_failed = matches!(
+            self.condition(),
+            Condition::Held | Condition::Failing | Condition::Stopped | Condition::RolledBack
+        );
+        Some(FollowerFacts {
+            is_failing: self.is_dead() || has_failed || has_lost_keys,
+            ..facts
+        })
+    }
+
     /// Returns whether a process other than this one has written it, and still runs.
     pub(super) fn is_foreign(&self) -> bool {
         self.process.is_some_and(|(id, _)| id != std::process::id())
@@ -224,12 +258,14 @@ impl HookStatus {
     /// Records that the keys cannot be reached or read. Returns whether they could until now.
     pub(super) fn block(&mut self, cause: &str) -> bool {
         self.is_cut_off = true;
+        self.cut_off_since.get_or_insert_with(now);
         self.cut_off_by.replace(cause.to_owned()).is_none()
     }
 
     /// Records that the keys are being watched. Returns whether an error prevented that until now.
     pub(super) fn unblock(&mut self) -> bool {
         self.is_cut_off = false;
+        self.cut_off_since = None;
         self.cut_off_by.take().is_some()
     }
 
@@ -323,6 +359,8 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
         };
         Item {
             index: hook.index,
+            follower: hook.to_follower(now()),
+            output: hook.output.clone(),
             source_keys: hook.source_keys.clone(),
             ..item.with_key(&hook.key).with_detail(hook.detail(now()))
         }
@@ -498,6 +536,15 @@ mod tests {
         assert_eq!(seen, [false, true, true, false]);
         status.block("connection refused");
         assert!(!status.is_starting(100));
+    }
+
+    #[test]
+    fn a_follower_is_failing_after_ten_seconds_without_its_keys() {
+        let mut status = hook(|hook| hook.follower = Some(FollowerFacts::default()));
+        status.cut_off_since = Some(100);
+
+        let is_failing = |now| status.to_follower(now).expect("a follower").is_failing;
+        assert_eq!([109, 110].map(is_failing), [false, true]);
     }
 
     #[test]

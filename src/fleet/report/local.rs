@@ -16,6 +16,12 @@ const SOURCES_MAX: usize = 1024;
 pub(super) struct Statuses(BTreeMap<String, (Instant, Items)>);
 
 impl Statuses {
+    /// Returns whether a push only confirms what its process has pushed before.
+    pub(super) fn is_repetition(&self, push: &Push, now: Instant) -> bool {
+        let known = self.0.get(&push.source);
+        push.ttl > 0 && known.is_some_and(|(expiry, items)| now < *expiry && *items == push.items)
+    }
+
     /// Replaces the items of a process. They also replace those of its predecessors.
     pub(super) fn push(&mut self, mut push: Push, now: Instant) {
         clean(&mut push.source, NAME_BYTES_MAX);

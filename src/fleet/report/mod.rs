@@ -3,6 +3,7 @@
 //! Hooks, announcers, locks and backups push [`Items`] to the daemon of their host (`local`), which makes a [`Report`] of
 //! them (`own`). Each member keeps the reports that it has heard of (`table`), and serves them as a [`view`].
 
+mod facts;
 pub(crate) mod instance;
 mod local;
 pub(crate) mod own;
@@ -16,13 +17,22 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::facts::{
+    AnnouncerFacts, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, StopCause,
+};
 use crate::api::Api;
+use crate::fleet::rollout::OUTPUT_BYTES_MAX;
+pub(crate) use crate::fleet::rollout::StepOutput;
+use crate::host::stderr::escape_controls;
 
 /// The path of the view, and of the report of a worker or standby.
 pub(crate) const FLEET_PATH: &str = "/v2/fleet";
 
 /// The path of the keys that hooks use as templates.
 pub(crate) const TEMPLATES_PATH: &str = "/v2/fleet/templates";
+
+/// The path at which an announcer waits for the followers of its key.
+pub(crate) const FOLLOWERS_PATH: &str = "/v2/fleet/followers";
 
 /// The paths that a daemon serves only to root on its own host.
 pub(crate) const LOCAL_PREFIX: &str = "/v2/local/";
@@ -40,6 +50,7 @@ pub(crate) const WANTED: &str = "wanted";
 pub(crate) const ANNOUNCED: &str = "announced";
 pub(crate) const CUT_OFF: &str = "waiting for the cluster";
 pub(crate) const DRAINED: &str = "drained";
+pub(crate) const WITHDRAWN: &str = "withdrawn for a turn";
 pub(crate) const STOPPING: &str = "stopping";
 pub(crate) const HOLDING: &str = "holding";
 
@@ -47,8 +58,11 @@ pub(crate) const HOLDING: &str = "holding";
 pub(crate) const NOT_RUNNING: &str = "not running";
 pub(crate) const DEAD: &str = "dead";
 
+/// The state of a hook that has nothing to do.
+pub(crate) const UP_TO_DATE: &str = "up to date";
+
 /// The state of an item that nobody confirms.
-const UNKNOWN: &str = "unknown";
+pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The largest length of the items of one host, as JSON.
 pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
@@ -56,6 +70,9 @@ pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 /// The largest lengths of a name or key, and of a detail.
 const NAME_BYTES_MAX: usize = 253;
 const DETAIL_BYTES_MAX: usize = 400;
+
+/// The largest number of hooks whose output is in a report.
+const OUTPUTS_MAX: usize = 4;
 
 /// The largest number of refused hosts in a report. A further one displaces the one that was refused longest ago.
 const REFUSED_MAX: usize = 16;
@@ -87,7 +104,7 @@ pub(crate) struct Item {
     /// The labels of the keys that hold the templates of a hook.
     #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
-    /// Whether the check of a drained service fails.
+    /// Whether the check of a drained or withdrawn service fails.
     #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
     pub(crate) is_failing: Option<bool>,
     /// The keyspace of a service. Announcers and daemons of 0.2.0 omit it.
@@ -96,13 +113,22 @@ pub(crate) struct Item {
     /// The stop delay of a service, in seconds.
     #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
     pub(crate) stop_delay: Option<u64>,
-    /// Whether the key of a service was written or removed less than its stop delay ago.
+    /// Whether the key of a service was written or removed less than its stop delay ago, or awaits a follower.
     #[serde(
         default,
         rename = "isSettling",
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub(crate) is_settling: bool,
+    /// The details of a service. Announcers and daemons before 0.4.0 omit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) announcer: Option<AnnouncerFacts>,
+    /// The details of a hook that announcers wait for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) follower: Option<FollowerFacts>,
+    /// The output of a hook's last failure in its rollout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) output: Option<StepOutput>,
 }
 
 /// A key that a host's hook uses as a template.
@@ -209,6 +235,9 @@ impl Item {
             api: None,
             stop_delay: None,
             is_settling: false,
+            announcer: None,
+            follower: None,
+            output: None,
         }
     }
 
@@ -246,7 +275,37 @@ impl Item {
             self.detail = format!("last reported: {}", self.describe());
             self.state = state.to_owned();
         }
-        (self.level, self.is_settling) = (level, false);
+        self.level = level;
+        self.is_settling = false;
+
+        if let Some(announcer) = &mut self.announcer {
+            announcer.waits_for = None;
+        }
+        if let Some(follower) = &mut self.follower {
+            follower.is_failing |= state == DEAD;
+        }
+    }
+
+    /// Limits the length of each text.
+    fn bound(&mut self, detail_bytes_max: usize) {
+        let names = [&mut self.name, &mut self.state].into_iter();
+        for name in names.chain(&mut self.key) {
+            clean(name, NAME_BYTES_MAX);
+        }
+        clean(&mut self.detail, detail_bytes_max);
+
+        self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
+        self.follower.iter_mut().for_each(FollowerFacts::bound);
+        self.output.iter_mut().for_each(bound_output);
+    }
+
+    /// Returns its claim to room in a full report. Rollouts depend on announcers and followers even while they are healthy.
+    fn priority(&self) -> Level {
+        if self.announcer.is_some() || self.follower.is_some() {
+            self.level.max(Level::Warning)
+        } else {
+            self.level
+        }
     }
 
     /// Makes the state unknown. A problem remains one until its source reports again.
@@ -279,18 +338,21 @@ impl Items {
 
     /// Makes each text one short line, and omits the items that do not fit, the healthy ones first.
     pub(crate) fn bound(&mut self) {
+        self.bound_with(DETAIL_BYTES_MAX);
+    }
+
+    fn bound_with(&mut self, detail_bytes_max: usize) {
         for item in self.lists_mut().into_iter().flatten() {
-            let names = [&mut item.name, &mut item.state].into_iter();
-            for name in names.chain(&mut item.key) {
-                clean(name, NAME_BYTES_MAX);
-            }
-            clean(&mut item.detail, DETAIL_BYTES_MAX);
+            item.bound(detail_bytes_max);
         }
-        let (mut room, mut omitted) = (ITEMS_BYTES_MAX, self.omitted);
+        self.drop_excess_outputs();
+
+        let mut room = ITEMS_BYTES_MAX;
+        let mut omitted = self.omitted;
         for level in [Level::Problem, Level::Warning, Level::Ok] {
             for list in self.lists_mut() {
                 list.retain(|item| {
-                    if item.level != level {
+                    if item.priority() != level {
                         return true;
                     }
                     let left = room.checked_sub(to_json(item).len() + 1);
@@ -301,6 +363,21 @@ impl Items {
             }
         }
         self.omitted = omitted;
+    }
+
+    /// Drops the outputs beyond [`OUTPUTS_MAX`], so that they cannot displace items.
+    fn drop_excess_outputs(&mut self) {
+        let with_output = self.hooks.iter_mut().filter(|hook| hook.output.is_some());
+        for hook in with_output.skip(OUTPUTS_MAX) {
+            hook.output = None;
+        }
+    }
+
+    /// Removes the output of all failed steps.
+    pub(crate) fn remove_outputs(&mut self) {
+        for item in self.lists_mut().into_iter().flatten() {
+            item.output = None;
+        }
     }
 }
 
@@ -383,6 +460,15 @@ pub(crate) fn is_valid_name(name: &str) -> bool {
 /// Returns whether a character breaks a line, controls a terminal, or changes the direction of text.
 pub(crate) fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes the control characters of an output, and keeps only the end of a long one.
+pub(crate) fn bound_output(output: &mut StepOutput) {
+    clean(&mut output.state, NAME_BYTES_MAX);
+
+    let text = escape_controls(&output.text);
+    let start = text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX));
+    output.text = text[start..].to_owned();
 }
 
 fn clean(text: &mut String, bytes_max: usize) {

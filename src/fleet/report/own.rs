@@ -34,7 +34,8 @@ struct ReporterState {
     refusal: Option<(Instant, String)>,
     /// The refused hosts, each with the time of its last attempt.
     refused: BTreeMap<u64, (Instant, RefusedHost)>,
-    on_push: Box<dyn Fn() + Send>,
+    /// The functions that are called after a change, for as long as they return true.
+    listeners: Vec<Box<dyn Fn() -> bool + Send>>,
 }
 
 /// The items that a member keeps for its next start. Other hosts need none, since the members keep their reports.
@@ -57,7 +58,7 @@ impl Reporter {
                 earlier: Items::default(),
                 refusal: None,
                 refused: BTreeMap::new(),
-                on_push: Box::new(|| {}),
+                listeners: Vec::new(),
             }),
             find_expiry: Box::new(find_expiry),
             created: Instant::now(),
@@ -73,13 +74,18 @@ impl Reporter {
     /// Replaces the items of one process.
     pub(crate) fn push(&self, push: Push) {
         let mut state = self.state();
-        state.statuses.push(push, Instant::now());
-        (state.on_push)();
+        let now = Instant::now();
+        let has_changed = !state.statuses.is_repetition(&push, now);
+        state.statuses.push(push, now);
+
+        if has_changed {
+            state.listeners.retain(|listener| listener());
+        }
     }
 
-    /// Sets the function that is called after each push. It must not use this reporter.
-    pub(crate) fn set_on_push(&self, on_push: impl Fn() + Send + 'static) {
-        self.state().on_push = Box::new(on_push);
+    /// Calls a function after each push that changes the report, until it returns false. It must not use this reporter.
+    pub(crate) fn add_listener(&self, listener: impl Fn() -> bool + Send + 'static) {
+        self.state().listeners.push(Box::new(listener));
     }
 
     /// Records that this member has refused the report of another host.
@@ -143,10 +149,23 @@ impl Reporter {
 
 /// Encodes the items for [`Reporter::restore`]. The result changes only when an item or a fault comes or goes.
 pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
-    (items.locks, items.omitted) = (Vec::new(), 0);
+    items.locks.clear();
+    items.omitted = 0;
+    items.remove_outputs();
+
     let known = items.lists_mut().into_iter().flatten();
     for item in known.filter(|item| item.state != UNKNOWN) {
-        (item.detail, item.index, item.is_settling) = (String::new(), None, false);
+        item.detail.clear();
+        item.index = None;
+        item.is_settling = false;
+
+        if let Some(announcer) = &mut item.announcer {
+            announcer.has_failed_check = false;
+            announcer.waits_for = None;
+        }
+        if let Some(follower) = &mut item.follower {
+            follower.applied = 0;
+        }
         if item.level == Level::Ok {
             "ok".clone_into(&mut item.state);
         }

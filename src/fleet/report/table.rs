@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Heartbeat, Report, Role, is_valid_name, to_json};
 
 /// The time without a report after which a host is silent.
-pub(super) const SILENCE: Duration = Duration::from_secs(10);
+pub(crate) const SILENCE: Duration = Duration::from_secs(10);
 
 /// The time for which a host stays marked after two daemons have used its name.
 const CONTESTED_FOR: Duration = Duration::from_secs(30);
@@ -37,6 +38,15 @@ pub(crate) struct Table {
     count: usize,
 }
 
+/// A report with what a member knows about its arrival.
+pub(crate) struct HeardReport {
+    pub(crate) report: Arc<Report>,
+    /// The time since its host last confirmed it.
+    pub(crate) age: Duration,
+    /// Whether its sender has proven its name; none if a member before 0.4.0 has passed it on.
+    pub(crate) is_proven: Option<bool>,
+}
+
 pub(super) struct Entry {
     /// The time of the last report or heartbeat, or at which the host was forgotten.
     pub(super) heard: Instant,
@@ -45,7 +55,10 @@ pub(super) struct Entry {
     /// The time at which the report came here from its host; none if it came from another member.
     received: Option<Instant>,
     /// The report with its digest; none for a host that was forgotten.
-    pub(super) report: Option<(u64, Report)>,
+    pub(super) report: Option<(u64, Arc<Report>)>,
+    /// Whether the sender has proven its name. It is none if a member before 0.4.0 has passed the report on. Such a member
+    /// drops the fields that it does not know but keeps the digest, so its copy is replaced as soon as possible.
+    is_proven: Option<bool>,
     bytes: usize,
 }
 
@@ -61,16 +74,26 @@ pub(crate) struct SharedEntry {
     started: Option<i64>,
     /// None for a host that was forgotten.
     digest: Option<u64>,
+    #[serde(default, rename = "isProven", skip_serializing_if = "Option::is_none")]
+    is_proven: Option<bool>,
     /// The report, if it was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     report: Option<Report>,
 }
 
+impl HeardReport {
+    pub(crate) fn is_silent(&self) -> bool {
+        self.age >= SILENCE
+    }
+}
+
 impl Table {
     /// Records a heartbeat. Returns false if its report is not known.
-    pub(crate) fn confirm(&mut self, heartbeat: &Heartbeat, now: Instant) -> bool {
+    pub(crate) fn confirm(&mut self, heartbeat: &Heartbeat, is_proven: bool, now: Instant) -> bool {
         let entry = self.entries.get_mut(&heartbeat.name);
-        let entry = entry.filter(|entry| entry.digest() == Some(heartbeat.digest));
+        let entry = entry.filter(|entry| {
+            entry.digest() == Some(heartbeat.digest) && entry.is_proven == Some(is_proven)
+        });
         entry.map(|entry| entry.heard = now).is_some()
     }
 
@@ -80,13 +103,14 @@ impl Table {
         digest: u64,
         report: Report,
         uptime: Option<Duration>,
+        is_proven: bool,
         now: Instant,
     ) -> Result<(), Full> {
         let name = report.name.clone();
         // After a restart only the later daemon reports. It seems to be the earlier one if the clock was set back.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
-            let is_later = |(_, other): &(u64, Report)| {
+            let is_later = |(_, other): &(u64, Arc<Report>)| {
                 let instances = other.instance.zip(report.instance);
                 other.started > report.started
                     || other.started == report.started
@@ -95,11 +119,45 @@ impl Table {
             now - entry.heard < overlap && entry.report.as_ref().is_some_and(is_later)
         });
         let contested = is_contested.then_some(now);
-        self.insert(name.clone(), now, contested, Some((digest, report)))?;
+        self.insert(
+            name.clone(),
+            now,
+            contested,
+            Some((digest, report)),
+            Some(is_proven),
+        )?;
         self.entries
             .entry(name)
             .and_modify(|entry| entry.received = Some(now));
         Ok(())
+    }
+
+    /// Returns the digest of a host's report.
+    pub(crate) fn find_digest(&self, name: &str) -> Option<u64> {
+        self.entries.get(name)?.digest()
+    }
+
+    /// Lists all reports, by the name of their host.
+    pub(crate) fn list_heard(&self, now: Instant) -> Vec<HeardReport> {
+        let to_heard = |entry: &Entry| {
+            let (_, report) = entry.report.as_ref()?;
+            Some(HeardReport {
+                report: Arc::clone(report),
+                age: now - entry.heard,
+                is_proven: entry.is_proven,
+            })
+        };
+        self.entries.values().filter_map(to_heard).collect()
+    }
+
+    /// Returns whether a standby that has proven a name still reports under it.
+    pub(crate) fn has_proven_standby(&self, name: &str, now: Instant) -> bool {
+        self.entries.get(name).is_some_and(|entry| {
+            let role = entry.report.as_ref().map(|(_, report)| report.role);
+            role == Some(Role::Standby)
+                && entry.is_proven == Some(true)
+                && now - entry.heard < SILENCE
+        })
     }
 
     /// Returns whether two daemons have recently used a name.
@@ -136,7 +194,7 @@ impl Table {
     /// Drops the report of a host, also at the members that ask this one.
     pub(crate) fn forget(&mut self, name: &str, now: Instant) {
         // It needs no room.
-        let _ = self.insert(name.to_owned(), now, None, None);
+        let _ = self.insert(name.to_owned(), now, None, None, None);
     }
 
     /// Drops the entries that are too old.
@@ -157,7 +215,10 @@ impl Table {
     /// Returns an entry with its report.
     pub(crate) fn read(&self, name: &str, now: Instant) -> Option<SharedEntry> {
         self.entries.get(name).map(|entry| SharedEntry {
-            report: entry.report.as_ref().map(|(_, report)| report.clone()),
+            report: entry
+                .report
+                .as_ref()
+                .map(|(_, report)| Report::clone(report)),
             ..entry.share(name, now)
         })
     }
@@ -169,7 +230,7 @@ impl Table {
             let age = Some(Duration::from_millis(age)).filter(|age| *age < RETENTION);
             asked.checked_sub(age?)
         };
-        let heard = to_time(shared.age).filter(|_| is_valid_name(&shared.name))?;
+        let mut heard = to_time(shared.age).filter(|_| is_valid_name(&shared.name))?;
         let contested = shared.contested.and_then(to_time);
         if let Some(own) = self.entries.get_mut(&shared.name) {
             // Another daemon has reported there between two reports of this one.
@@ -179,7 +240,12 @@ impl Table {
                 && own.received.is_some_and(|received| received < heard)
                 && heard < own.heard;
             own.contested = own.contested.max(contested).max(is_copy.then_some(heard));
-            if own.heard >= heard || own.digest() == shared.digest {
+
+            let is_same = own.digest() == shared.digest;
+            let completes_own = is_same && own.is_proven.is_none() && shared.is_proven.is_some();
+            if completes_own {
+                heard = heard.max(own.heard);
+            } else if is_same || own.heard >= heard {
                 own.heard = own.heard.max(heard);
                 return None;
             }
@@ -189,7 +255,7 @@ impl Table {
         }
         // A host that does not fit is refused by the member that it polls too, sooner or later.
         let report = shared.digest.zip(shared.report);
-        let _ = self.insert(shared.name, heard, contested, report);
+        let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None
     }
 
@@ -203,6 +269,7 @@ impl Table {
         heard: Instant,
         contested: Option<Instant>,
         mut report: Option<(u64, Report)>,
+        is_proven: Option<bool>,
     ) -> Result<(), Full> {
         let (mut bytes, mut is_member) = (0, false);
         let old = self.entries.get(&name);
@@ -223,7 +290,8 @@ impl Table {
             heard,
             contested: contested.max(old.and_then(|old| old.contested)),
             received: None,
-            report,
+            report: report.map(|(digest, report)| (digest, Arc::new(report))),
+            is_proven,
             bytes,
         };
         self.entries.insert(name, entry);
@@ -256,6 +324,7 @@ impl Entry {
             contested: self.contested.map(to_age),
             started: self.started(),
             digest: self.digest(),
+            is_proven: self.is_proven,
             report: None,
         }
     }

@@ -38,7 +38,7 @@ fn report(name: &str, items: Items) -> Report {
 
 fn store(table: &mut Table, report: Report, now: Instant) -> Heartbeat {
     let (name, digest) = (report.name.clone(), digest(&to_json(&report)));
-    table.store(digest, report, None, now).expect("room");
+    table.store(digest, report, None, false, now).expect("room");
     Heartbeat { name, digest }
 }
 
@@ -247,12 +247,12 @@ fn a_silent_host_is_never_healthy() {
         name: "w1".to_owned(),
         digest: 0,
     };
-    assert!(!table.confirm(&changed, start + SILENCE));
+    assert!(!table.confirm(&changed, false, start + SILENCE));
     assert_eq!(
         list(&[], &table, start + SILENCE)[0].state,
         Presence::Silent
     );
-    assert!(table.confirm(&heartbeat, start + SILENCE));
+    assert!(table.confirm(&heartbeat, false, start + SILENCE));
     assert_eq!(
         list(&[], &table, start + SILENCE)[0].state,
         Presence::Reporting
@@ -367,7 +367,7 @@ fn a_full_table_takes_only_known_hosts_and_members() {
         );
     }
     let new = report("new", Items::default());
-    assert_eq!(table.store(1, new.clone(), None, now), Err(Full));
+    assert_eq!(table.store(1, new.clone(), None, false, now), Err(Full));
     store(
         &mut table,
         report("w1", hooks("failing", Level::Problem)),
@@ -391,7 +391,10 @@ fn copies_that_report_to_different_members_are_found_and_a_restart_is_not() {
     let later = store(&mut second, daemon, now + SECOND);
     gather(&mut second, &first, now + 2 * SECOND);
     assert!(!second.is_contested("w1", now + 2 * SECOND));
-    assert!(first.confirm(&earlier, now + 3 * SECOND) && second.confirm(&later, now + 4 * SECOND));
+    assert!(
+        first.confirm(&earlier, false, now + 3 * SECOND)
+            && second.confirm(&later, false, now + 4 * SECOND)
+    );
     gather(&mut second, &first, now + 4 * SECOND);
     assert_eq!(
         list(&[], &second, now + 5 * SECOND)[0].level,
@@ -407,7 +410,26 @@ fn a_restart_after_the_clock_was_set_back_is_no_copy() {
     store(&mut second, daemon.clone(), now);
     daemon.started -= 1;
     let later = now + 2 * SECOND;
-    assert_eq!(second.store(1, daemon, Some(SECOND), later), Ok(()));
+    assert_eq!(second.store(1, daemon, Some(SECOND), false, later), Ok(()));
     gather(&mut first, &second, later);
     assert!(!first.is_contested("w1", later) && !second.is_contested("w1", later));
+}
+
+#[test]
+fn a_report_that_an_earlier_release_has_passed_on_is_replaced() {
+    let now = Instant::now();
+    let mut origin = Table::default();
+    let heartbeat = store(&mut origin, report("w1", Items::default()), now);
+
+    let mut relayed = serde_json::to_value(origin.read("w1", now)).expect("JSON");
+    relayed
+        .as_object_mut()
+        .expect("an entry")
+        .remove("isProven");
+    let mut table = Table::default();
+    table.merge(serde_json::from_value(relayed).expect("an entry"), now);
+    assert!(!table.confirm(&heartbeat, false, now));
+
+    assert_eq!(gather(&mut table, &origin, now), 1);
+    assert!(table.confirm(&heartbeat, false, now));
 }

@@ -10,7 +10,8 @@ use super::table::{Entry, SILENCE, Table};
 use super::{
     DETAIL_BYTES_MAX, Item, Items, Level, RefusedHost, Report, UNKNOWN, clean, digest_machine_id,
 };
-use crate::fleet::rollout::{Overview, Phase};
+use crate::fleet::rollout::advice::format_resume;
+use crate::fleet::rollout::{ListedHost, ListedRollout, Overview, Phase};
 use crate::plural::counted;
 
 const DAY: i64 = 24 * 3600;
@@ -18,6 +19,9 @@ const DAY: i64 = 24 * 3600;
 /// The times before the expiry of a certificate from which it is a warning, and a problem, in seconds.
 const EXPIRY_WARNING: i64 = 30 * DAY;
 const EXPIRY_PROBLEM: i64 = 7 * DAY;
+
+/// The largest length of a detail from the records. It has room for a reason and a whole command.
+const RECORD_DETAIL_BYTES_MAX: usize = 2000;
 
 /// All hosts, as one member sees them.
 #[derive(Debug, Serialize, Deserialize)]
@@ -300,6 +304,8 @@ impl Host {
         self.certificate_expiry = report.certificate_expiry;
         self.machine = report.machine;
         self.items = report.items.clone();
+        self.items.remove_outputs();
+
         if self.state != Presence::Reporting {
             for item in self.items.lists_mut().into_iter().flatten() {
                 item.outdate(UNKNOWN, Level::Warning);
@@ -331,7 +337,7 @@ impl Host {
             hooks: std::mem::take(&mut self.rollouts),
             ..Items::default()
         };
-        records.bound();
+        records.bound_with(RECORD_DETAIL_BYTES_MAX);
         self.rollouts = records.hooks;
         let omitted = self.items.omitted.saturating_add(records.omitted);
         self.diagnose_state();
@@ -406,31 +412,87 @@ pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview)
         let reason = earlier.unwrap_or_default() + &drain.reason;
         host.drain = Some(Drain { reason });
     }
-    for rollout in records.rollouts {
-        for own in rollout.hosts {
-            let halt = (rollout.halt.as_ref()).filter(|_| own.phase == Phase::Waiting);
-            let (state, level) = if own.phase.is_failure() {
-                (own.phase.name(), Level::Problem)
-            } else if own.is_held() {
-                ("held", Level::Warning)
-            } else if own.reason.is_some() {
-                ("cannot begin", Level::Problem)
-            } else if halt.is_some() {
-                ("halted", Level::Warning)
-            } else {
-                (own.phase.name(), Level::Ok)
-            };
-            let mut details = Vec::from_iter(own.reason);
-            details.extend(halt.map(|halt| format!("{} has failed", halt.host)));
-            details.extend(own.wait_reason.filter(|_| rollout.halt.is_none()));
-            details.extend(own.has_turn.then(|| "has a turn".to_owned()));
+
+    for reboot in records.reboots {
+        if let Some(blocker) = reboot.blocker.filter(|blocker| blocker.is_stuck) {
+            let mut text = format!("reboot: stuck ({})", blocker.describe());
+            clean(&mut text, RECORD_DETAIL_BYTES_MAX);
+            find(hosts, &reboot.host).add_problem(Level::Problem, Check::Rollout, text);
+        }
+    }
+
+    for rollout in &records.rollouts {
+        for host in &rollout.hosts {
+            let (state, level) = rate_participant(rollout, host);
             let item = Item::new(&rollout.group.hook, state, level).with_key(&rollout.group.key);
-            find(hosts, &own.name).rollouts.push(Item {
-                index: own.applied_index,
-                ..item.with_detail(details.join(", "))
+            find(hosts, &host.name).rollouts.push(Item {
+                index: host.applied_index,
+                ..item.with_detail(explain_participant(rollout, host))
             });
         }
     }
+}
+
+/// Returns the state of a host in a rollout, and its severity.
+fn rate_participant(rollout: &ListedRollout, host: &ListedHost) -> (&'static str, Level) {
+    let is_down = host
+        .service_fault
+        .as_ref()
+        .is_some_and(|fault| fault.is_final);
+    let is_stuck = host
+        .blocker
+        .as_ref()
+        .is_some_and(|blocker| blocker.is_stuck);
+
+    if host.phase.is_failure() {
+        (host.phase.name(), Level::Problem)
+    } else if host.is_held() {
+        ("held", Level::Warning)
+    } else if host.set_aside.is_some() {
+        ("set aside", Level::Problem)
+    } else if host.reason.is_some() {
+        ("cannot begin", Level::Problem)
+    } else if is_stuck {
+        ("stuck", Level::Problem)
+    } else if is_down {
+        ("service down", Level::Problem)
+    } else if rollout.halt.is_some() && host.phase == Phase::Waiting {
+        ("halted", Level::Warning)
+    } else {
+        (host.phase.name(), Level::Ok)
+    }
+}
+
+/// Returns the reasons for the state of a host in a rollout, with advice if an operator must act.
+fn explain_participant(rollout: &ListedRollout, host: &ListedHost) -> String {
+    let mut details = Vec::from_iter(host.reason.clone());
+    if host.has_turn {
+        details.push("has a turn".to_owned());
+    }
+
+    if let Some(fault) = host.service_fault.as_ref().filter(|fault| fault.is_final) {
+        details.push(format!(
+            "{}; repair the service, or correct the keys",
+            fault.reason
+        ));
+    }
+
+    if let Some(blocker) = host.blocker.as_ref().filter(|blocker| blocker.is_stuck) {
+        details.push(blocker.describe());
+    } else if let Some(cause) = &host.set_aside {
+        let command = format_resume(&rollout.group);
+        details.push(format!(
+            "set aside because {cause}; repair the host, then run {command}"
+        ));
+    } else if let Some(halt) = &rollout.halt {
+        if host.phase == Phase::Waiting {
+            details.push(format!("{} has failed", halt.host));
+        }
+    } else {
+        details.extend(host.wait_reason.clone());
+    }
+
+    details.join(", ")
 }
 
 /// Adds the reports to the hosts that the cluster has `recorded`, and diagnoses each host.

@@ -21,10 +21,10 @@ mod tests;
 mod view;
 
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
-pub(crate) use instances::{ListAnnounced, matches_service_name, to_service_keys};
+pub(crate) use instances::{ListAnnounced, is_same_service, matches_service_name, to_service_keys};
 pub(crate) use news::{
     HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, RebootQueueing,
-    RebootRequest, RolloutQuery, StepOrigin, StepTrust, TurnNews, TurnTerms, TurnWatch,
+    RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnNews, TurnTerms, TurnWatch,
 };
 pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,

@@ -30,14 +30,37 @@ pub(crate) struct HookFacts {
     /// Whether it has run its command with these files, and passed the hold.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last lines of the failed step's output.
+    /// The last lines of the failed step's output, from an agent of 0.3.0. A member of that release writes them to its log.
     pub(crate) output: String,
+    /// The output of the failed step, from later agents. A member takes it out before the step is decided.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) step_output: Option<StepOutput>,
     /// The names in the hook's `services`. Without them, the hook affects every service of its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
     /// Whether `verify` failed already before the change; see [`TurnTerms::is_degraded`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_failing: bool,
+}
+
+/// The last lines that a failed step has printed. They can contain any secret, so members keep them only in memory.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct StepOutput {
+    /// The digest of the keys with which the step has failed, as in `View::state`.
+    pub(crate) state: String,
+    pub(crate) text: String,
+    /// Whether the hook has `show-output: readers`. Otherwise only root may read the text.
+    pub(crate) is_for_readers: bool,
+}
+
+/// Omits the text, so that no log line can contain it.
+impl fmt::Debug for StepOutput {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StepOutput")
+            .field("state", &self.state)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The proof that a step comes from the host that it names.
@@ -126,6 +149,14 @@ pub(crate) struct ListedBlocker {
 }
 
 impl ListedBlocker {
+    /// Returns the reason, followed by the advice if there is any.
+    pub(crate) fn describe(&self) -> String {
+        match self.advice() {
+            Some(advice) => format!("{}; {advice}", self.reason),
+            None => self.reason.clone(),
+        }
+    }
+
     /// Returns the advice for ending the wait, as a sentence without its full stop.
     pub(crate) fn advice(&self) -> Option<String> {
         let command = self.command.as_ref()?;

@@ -16,8 +16,9 @@ use crate::http::auth::enrolled::EnrolledHost;
 use crate::http::auth::own_host::read_instance;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
-use crate::http::{ApiState, Limits, Source};
+use crate::http::{ApiState, Limits, Port, Source};
 use crate::membership::reports::{Proof, ReportRefusal};
+use crate::net;
 use crate::service::hosts::{Application, HostError};
 
 /// The limits of a report, and of the status of one process.
@@ -51,6 +52,7 @@ pub(crate) async fn list_templates(api: &ApiState, caller: &Principal) -> Reply 
 /// Stores the report in a request.
 pub(crate) async fn store(
     api: &ApiState,
+    port: &Port,
     source: &Source,
     request: &mut Request<Incoming>,
 ) -> Reply {
@@ -65,8 +67,15 @@ pub(crate) async fn store(
     report.address = to_address(source);
     let instance = read_instance(request.headers());
     let reports = &api.administration.reports;
-    let stored = find_proof(source, request)
-        .and_then(|proof| reports.store(report::digest(&json), report, instance, proof));
+
+    let proof = match find_proof(source, request) {
+        Ok(Proof::Certificate) if is_peer_named(api, port, source, &report.name) => {
+            Ok(Proof::PeerCertificate)
+        }
+        other => other,
+    };
+    let stored =
+        proof.and_then(|proof| reports.store(report::digest(&json), report, instance, proof));
     match stored {
         Ok(()) => reply::done(),
         Err(refusal) => reply::forbidden_message(refusal),
@@ -122,6 +131,16 @@ pub(super) fn to_address(source: &Source) -> Option<String> {
         Source::Tcp { client, .. } => Some(client.ip().to_canonical().to_string()),
         Source::Unix { .. } | Source::Internal => None,
     }
+}
+
+/// Returns whether the certificate of a standby proves its name.
+fn is_peer_named(api: &ApiState, port: &Port, source: &Source, name: &str) -> bool {
+    let (Port::Peer(_), Some(certificate)) = (port, source.certificate()) else {
+        return false;
+    };
+
+    // With managed TLS, a handler sees only the certificates of hosts that hold the cluster's secret.
+    api.service.has_managed_tls() || net::is_for_name(certificate, name)
 }
 
 fn find_proof<B>(source: &Source, request: &Request<B>) -> Result<Proof, ReportRefusal> {

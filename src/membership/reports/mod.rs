@@ -3,9 +3,12 @@
 //! A worker reports to the member that it polls. Each member asks all others on links, every few seconds and before it
 //! serves the view: first for the age and the digest of each report, and then for the reports that it lacks.
 
+mod changes;
+mod completeness;
 mod names;
+mod outputs;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,8 +18,13 @@ use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+pub(crate) use self::changes::watch_own_report;
+use self::completeness::Availability;
+pub(crate) use self::outputs::FailureId;
+use self::outputs::Outputs;
 use super::requests::decode_response;
 use crate::access::hosts::KeyId;
 use crate::access::{Need, Principal};
@@ -24,7 +32,7 @@ use crate::cluster::{Member, MemberId, Refusal, RefusalKind, peer_address};
 use crate::consensus::Handle;
 use crate::fleet::report::instance::{Instance, Sightings};
 use crate::fleet::report::own::Reporter;
-use crate::fleet::report::table::{Full, SharedEntry, Table};
+use crate::fleet::report::table::{Full, HeardReport, SharedEntry, Table};
 use crate::fleet::report::view::{self, Enrolment, Host, Presence, Role, View};
 use crate::fleet::report::{self, Heartbeat, RefusedHost, Report, to_json};
 use crate::transport::timeouts::scaled;
@@ -61,6 +69,11 @@ pub(crate) struct Reports {
     /// The time at which this member first had a leader.
     led_since: OnceLock<Instant>,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
+    availability: Mutex<Option<Availability>>,
+    changes: watch::Sender<()>,
+    /// The hosts in the table whose changed reports the other members have not been told about.
+    changed_hosts: Mutex<BTreeSet<String>>,
+    outputs: Mutex<Outputs>,
 }
 
 /// The exchanges with one other member.
@@ -82,6 +95,10 @@ enum Query {
     Reports(Vec<String>),
     /// The milliseconds since this instance of a host's daemon was heard, if it was. From cluster version 5 on.
     Instance(String, u64),
+    /// A notice that this member has changed reports of the hosts with these sorted names. From 0.4.0 on.
+    Changed(String, Vec<String>),
+    /// The output of a failed step. From 0.4.0 on.
+    Output(FailureId),
 }
 
 /// The proof with which a worker or standby reports.
@@ -90,7 +107,15 @@ pub(crate) enum Proof {
     None,
     /// A certificate of a CA that the port trusts.
     Certificate,
+    /// A certificate with which the sender could be a member under the name in its report.
+    PeerCertificate,
     Enrolment(KeyId),
+}
+
+impl Proof {
+    fn proves_name(self) -> bool {
+        matches!(self, Self::PeerCertificate | Self::Enrolment(_))
+    }
 }
 
 /// The refusal of a report. The texts are ASCII, since they are also sent in a header.
@@ -122,6 +147,10 @@ impl Reports {
             sightings: Mutex::default(),
             led_since: OnceLock::new(),
             peers: Mutex::default(),
+            availability: Mutex::default(),
+            changes: watch::Sender::new(()),
+            changed_hosts: Mutex::default(),
+            outputs: Mutex::default(),
         })
     }
 
@@ -134,7 +163,9 @@ impl Reports {
     ) -> Result<bool, ReportRefusal> {
         self.authorize(&heartbeat.name, proof)?;
         self.hear(&heartbeat.name, instance);
-        Ok(self.lock_table().confirm(heartbeat, Instant::now()))
+        Ok(self
+            .lock_table()
+            .confirm(heartbeat, proof.proves_name(), Instant::now()))
     }
 
     /// Stores the report of a worker or standby.
@@ -168,9 +199,27 @@ impl Reports {
         if !is_own_role {
             return Err(ReportRefusal::NotOwn);
         }
-        let (uptime, now) = (instance.map(|own| own.uptime), Instant::now());
-        let stored = self.lock_table().store(digest, report, uptime, now);
-        stored.map_err(|Full| self.publish(ReportRefusal::Full))
+
+        let name = report.name.clone();
+        let uptime = instance.map(|instance| instance.uptime);
+        let needs_proof = self.handle.applied().store.access().enabled;
+        let mut table = self.lock_table();
+        let now = Instant::now();
+
+        // Otherwise anybody could hide the services and followers of a standby.
+        if needs_proof && !proof.proves_name() && table.has_proven_standby(&name, now) {
+            return Err(ReportRefusal::NameTaken);
+        }
+
+        let has_changed = table.find_digest(&name) != Some(digest);
+        let stored = table.store(digest, report, uptime, proof.proves_name(), now);
+        drop(table);
+        stored.map_err(|Full| self.publish(ReportRefusal::Full))?;
+
+        if has_changed {
+            self.note_change(name);
+        }
+        Ok(())
     }
 
     /// Shows a refusal in the report of this member, since the refused host may not be listed at all.
@@ -197,11 +246,15 @@ impl Reports {
         match proof {
             Proof::Enrolment(key) if !is_own(key) => Err(ReportRefusal::NotOwn),
             Proof::None if !is_guest_allowed() => Err(self.publish(ReportRefusal::Unproved)),
-            Proof::None | Proof::Certificate if store.hosts().get(name).is_some() => {
+            Proof::None | Proof::Certificate | Proof::PeerCertificate
+                if store.hosts().get(name).is_some() =>
+            {
                 Err(ReportRefusal::NameTaken)
             }
             _ if store.has_member_named(name) => Err(ReportRefusal::NameTaken),
-            Proof::None | Proof::Certificate | Proof::Enrolment(_) => Ok(()),
+            Proof::None | Proof::Certificate | Proof::PeerCertificate | Proof::Enrolment(_) => {
+                Ok(())
+            }
         }
     }
 
@@ -233,6 +286,11 @@ impl Reports {
         let recorded = self.list_recorded();
         let table = self.lock_current_table();
         view::list_hosts(recorded, &table, Instant::now(), Timestamp::now())
+    }
+
+    /// Lists the last report of each host, without asking the other members.
+    pub(crate) fn list_heard(&self) -> Vec<HeardReport> {
+        self.lock_current_table().list_heard(Instant::now())
     }
 
     /// Returns the services in a host's last report, and whether that is recent and complete.
@@ -299,7 +357,13 @@ impl Reports {
 
     /// Keeps the table current for the metrics, and for the time after another member has failed. Never returns.
     pub(crate) async fn follow(self: Arc<Self>) {
-        tokio::join!(self.note_first_leader(), self.keep_gathering());
+        tokio::join!(
+            self.note_first_leader(),
+            self.keep_gathering(),
+            self.track_availability(),
+            self.follow_own_report(),
+            self.send_notices()
+        );
     }
 
     async fn keep_gathering(&self) {
@@ -352,19 +416,32 @@ impl Reports {
             let (entries, asked): (Vec<SharedEntry>, _) =
                 self.ask(member, &Query::After(after)).await?;
             let last = entries.get(ENTRIES_MAX - 1).map(|last| last.name.clone());
-            let mut wanted = self.merge(entries, asked);
-            while !wanted.is_empty() {
-                let names = wanted.iter().take(NAMES_MAX).cloned().collect();
-                let (entries, asked): (Vec<SharedEntry>, _) =
-                    self.ask(member, &Query::Reports(names)).await?;
-                wanted.retain(|name| entries.last().is_some_and(|last| *name > last.name));
-                self.merge(entries, asked);
-            }
+            let wanted = self.merge(entries, asked);
+            self.fetch_reports(member, wanted).await?;
+
             let Some(last) = last else {
                 return Ok(());
             };
             after = last;
         }
+    }
+
+    /// Fetches and merges the reports of the hosts with these sorted names.
+    async fn fetch_reports(
+        &self,
+        member: &Member,
+        mut wanted: Vec<String>,
+    ) -> Result<(), ExchangeError> {
+        while !wanted.is_empty() {
+            let names = wanted.iter().take(NAMES_MAX).cloned().collect();
+            let (entries, asked): (Vec<SharedEntry>, _) =
+                self.ask(member, &Query::Reports(names)).await?;
+            wanted.retain(|name| entries.last().is_some_and(|last| *name > last.name));
+
+            self.merge(entries, asked);
+            self.changes.send_replace(());
+        }
+        Ok(())
     }
 
     /// Merges the entries of another member. Returns the names of those that need their reports.
@@ -401,28 +478,33 @@ impl Reports {
     }
 
     /// Responds to the query of another member.
-    pub(super) fn respond(&self, json: &[u8]) -> Result<Bytes, Refusal> {
+    pub(super) async fn respond(&self, json: &[u8]) -> Result<Bytes, Refusal> {
         let query = serde_json::from_slice(json)
             .map_err(|error| Refusal::Invalid(format!("not a request for reports: {error}")))?;
-        let table = self.lock_current_table();
+
         let json = match query {
             Query::After(name) => {
+                let table = self.lock_current_table();
                 let entries = Vec::from_iter(table.list(&name, Instant::now()).take(ENTRIES_MAX));
                 drop(table);
                 to_json(&entries)
             }
             Query::Instance(host, id) => {
-                drop(table);
                 let heard = lock(&self.sightings).find_heard(&host, id);
                 // Rounded up, so that it never gets younger by passing between members.
                 to_json(&heard.map(|time| time.elapsed().as_millis() + 1))
             }
             Query::Reports(names) => {
                 // Locked for one entry at a time, so that no heartbeat waits for the encoding.
-                drop(table);
+                drop(self.lock_current_table());
                 let read = |name: &String| self.lock_table().read(name, Instant::now());
                 encode_fitting(names.iter().filter_map(read))
             }
+            Query::Changed(sender, hosts) => {
+                Box::pin(self.handle_notice(&sender, hosts)).await;
+                to_json(&())
+            }
+            Query::Output(failure) => to_json(&lock(&self.outputs).share(failure)),
         };
         Ok(json.into())
     }
@@ -432,7 +514,13 @@ impl Reports {
         let mut table = self.lock_table();
         if let Some(own) = self.own.as_deref().map(Reporter::report) {
             // There is always room for a member.
-            let _ = table.store(report::digest(&to_json(&own)), own, None, Instant::now());
+            let _ = table.store(
+                report::digest(&to_json(&own)),
+                own,
+                None,
+                true,
+                Instant::now(),
+            );
         }
         table
     }

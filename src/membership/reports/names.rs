@@ -11,7 +11,7 @@ use crate::fleet::report::instance::Instance;
 use crate::transport::timeouts::scaled;
 
 /// The time in which a running standby finds a new leader and reports to it.
-const STANDBY_DELAY: Duration = Duration::from_secs(3);
+pub(super) const STANDBY_DELAY: Duration = Duration::from_secs(3);
 
 /// The interval at which a member that has just started looks for its leader.
 const LEADER_INTERVAL: Duration = Duration::from_millis(100);

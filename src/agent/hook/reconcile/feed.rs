@@ -61,6 +61,8 @@ pub(super) struct FeedState {
     pub(super) version: u64,
     /// The index up to which changes are known.
     pub(super) index: u64,
+    /// The index of the last event that arrived after a listing with its change. It does not count in `version`.
+    pub(super) overtaken: u64,
     /// The index at which the present watch began.
     pub(super) start: u64,
     /// The reason why the keys cannot be followed at present.
@@ -232,7 +234,9 @@ impl Follower {
                         self.publish();
                     }
                     // The events of a large change keep arriving after the listing that has them all.
-                    Update::Changes(changes) if watches.len() > 1 && changes.last_index() <= self.tree.index => {}
+                    Update::Changes(changes) if watches.len() > 1 && changes.last_index() <= self.tree.index => {
+                        self.note_overtaken(changes.last_index());
+                    }
                     Update::Changes(_) if watches.len() > 1 => {
                         self.is_consistent = false;
                         self.state.send_modify(|state| state.version += u64::from(is_live));
@@ -284,7 +288,7 @@ impl Follower {
     fn apply(&mut self, event: &Event) {
         let index = event.node.modified_index;
         if index <= self.tree.index {
-            return;
+            return self.note_overtaken(index);
         }
         if self.barrier.is_some_and(|(barrier, _)| index > barrier) {
             self.serve();
@@ -292,6 +296,10 @@ impl Follower {
         Arc::make_mut(&mut self.tree).apply(event);
         self.is_consistent = false;
         self.publish();
+    }
+
+    fn note_overtaken(&self, index: u64) {
+        self.state.send_modify(|state| state.overtaken = index);
     }
 
     fn publish(&self) {
@@ -307,6 +315,7 @@ impl Follower {
             *state = FeedState {
                 version: state.version + u64::from(has_changed),
                 index: self.tree.index,
+                overtaken: state.overtaken,
                 start: self.start,
                 outage: None,
                 was_reached: true,

@@ -30,6 +30,7 @@ use crate::agent::hook::status::HookStatus;
 use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, hold, sleep_until};
 use crate::client::Client;
+use crate::fleet::report::FollowerFacts;
 
 /// The interval at which files are polled for changes by other programs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,6 +75,8 @@ pub(in crate::agent::hook) async fn run(
     notify: Rc<Notify>,
     print: PrintLine,
 ) -> Result<u8, RunError> {
+    notify.update(&plan.name, |status| status.follower = to_follower(&plan));
+
     let (file, mut record) =
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
     notify.update(&plan.name, |status| status.has_lock = true);
@@ -133,6 +136,24 @@ pub(in crate::agent::hook) async fn run(
     let own_writes = guard.own_writes.subscribe();
     run.guard.spawn_local(guard.run(run.feed.state.clone()));
     Ok(run.run_until_stopped(own_writes).await)
+}
+
+/// Describes a hook that announcers wait for, before it has applied anything.
+fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
+    if !plan.is_follower() {
+        return None;
+    }
+
+    Some(FollowerFacts {
+        api: plan.subject.api,
+        keys: plan
+            .subjects()
+            .iter()
+            .map(|subject| subject.key.clone())
+            .collect(),
+        recursive: plan.subject.recursive,
+        ..FollowerFacts::default()
+    })
 }
 
 impl Run {
@@ -334,7 +355,29 @@ impl Run {
         } else {
             self.schedule.mark_changed(Instant::now());
         }
+
+        if self.plan.is_follower() {
+            self.correct_confirmation(&state);
+        }
         self.seen = state;
+    }
+
+    /// Keeps the index that a follower confirms exact where the feed reports no change.
+    fn correct_confirmation(&mut self, state: &FeedState) {
+        // An announcer also waits for a write that leaves its value as it was. Another hook's listing can hide that event.
+        let rendered = self.targets.borrow().as_ref().map(|last| last.index);
+        if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
+            self.schedule.mark_changed(Instant::now());
+        }
+
+        // A restore can set the index back, so an earlier confirmation must not count for a new watch.
+        if state.start != self.seen.start && rendered > Some(state.start) {
+            self.notify.update(&self.plan.name, |status| {
+                if let Some(follower) = &mut status.follower {
+                    follower.applied = 0;
+                }
+            });
+        }
     }
 
     fn print(&self, text: &str) {

@@ -3,13 +3,14 @@
 use super::Guard;
 use crate::agent::hook::status::{self, Failing};
 use crate::agent::rollout::Status;
-use crate::fleet::rollout::Obstacle;
 use crate::fleet::rollout::advice::format_resume;
+use crate::fleet::rollout::{ListedBlocker, Obstacle};
 
 impl Guard {
     /// Reports the status of the machine.
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = self.machine.status();
+        let wait_before = self.read_wait();
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
             _ => Some(self.attempt.record.index).filter(|index| *index > 0 && !self.is_held),
@@ -26,7 +27,12 @@ impl Guard {
                 Status::Waiting(halt @ Obstacle::Halted { .. }) => {
                     status.halted = Some(self.explain_wait(halt))
                 }
-                Status::Waiting(obstacle) => status.queued = Some(self.explain_wait(obstacle)),
+                Status::Waiting(obstacle) => {
+                    status.queued = Some(match self.find_blocker(&now) {
+                        Some(blocker) => blocker.describe(),
+                        None => self.explain_wait(obstacle),
+                    });
+                }
                 Status::Changing => status.failing = failing,
                 Status::RolledBack(reason) => status.rolled_back = Some(reason.clone()),
                 Status::Unreachable(cause) | Status::Rejected(cause) | Status::Failed(cause) => {
@@ -53,13 +59,50 @@ impl Guard {
                 status.queued = Some(String::from("asking the cluster"));
             }
         });
-        if self.shown.as_ref() != Some(&now) {
+
+        if now == Status::UpToDate {
+            self.confirm_applied();
+        }
+
+        // The blocker can change while the obstacle stays the same.
+        let has_new_wait = self.find_blocker(&now).is_some() && self.read_wait() != wait_before;
+        if has_new_wait || self.shown.as_ref() != Some(&now) {
             self.print_status(&now);
         }
         self.shown = Some(now);
     }
 
+    /// Tells the announcers that wait for this hook which changes are in effect.
+    fn confirm_applied(&self) {
+        self.update(|status| {
+            if let (Some(follower), Some(prepared)) = (&mut status.follower, &self.prepared) {
+                follower.applied = prepared.index;
+            }
+        });
+    }
+
+    /// Returns the exact cause of a wait for a turn, which the cluster tells from version 6 on.
+    fn find_blocker(&self, status: &Status) -> Option<&ListedBlocker> {
+        let Status::Waiting(obstacle) = status else {
+            return None;
+        };
+        if matches!(obstacle, Obstacle::Halted { .. }) {
+            return None;
+        }
+        self.machine.blocker()
+    }
+
+    /// Returns the cause of the wait that the status shows.
+    fn read_wait(&self) -> Option<String> {
+        self.notify
+            .update(&self.attempt.plan.name, |status| status.queued.clone())
+    }
+
     fn print_status(&self, status: &Status) {
+        if let Some(blocker) = self.find_blocker(status) {
+            return self.print(&format!("waiting for its turn: {}", blocker.describe()));
+        }
+
         let name = &self.attempt.plan.name;
         let advice = match &self.registration {
             Some(registration) => format_resume(&registration.group),

@@ -1,0 +1,144 @@
+//! The details of announcers and followers that rollouts, drains and reboots depend on.
+//!
+//! They contain no times or counters, so that a report stays the same while nothing happens.
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use super::{NAME_BYTES_MAX, clean};
+use crate::api::Api;
+
+/// The largest number of keys of one follower.
+const FOLLOWED_KEYS_MAX: usize = 64;
+
+/// The settings and the progress of an announcer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct AnnouncerFacts {
+    /// An id that differs for each start of the announcer.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(crate) run: String,
+    /// The systemd unit that it is bound to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unit: Option<String>,
+    /// The longest time between the ends of two checks. It is zero without a check.
+    pub(crate) check_period_ms: u64,
+    /// Its setting `redundant`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) redundant: Option<bool>,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_ephemeral: bool,
+    /// Whether its last check has failed, even if it still keeps its key.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) has_failed_check: bool,
+    /// The cause of its stop. The daemon keeps it after the process has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) stop: Option<StopCause>,
+    /// A follower that has not applied its last write or removal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waits_for: Option<PendingFollower>,
+}
+
+/// The reason why an announcer stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum StopCause {
+    /// systemd confirms that the stop was requested.
+    Requested,
+    Restart,
+    Shutdown,
+    /// The service has crashed, or the cause is not known.
+    #[serde(other)]
+    Other,
+}
+
+/// A follower that has not applied a change of an announcement.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PendingFollower {
+    pub(crate) host: String,
+    pub(crate) hook: String,
+    /// Whether it cannot apply changes at present.
+    pub(crate) is_failing: bool,
+}
+
+/// The keys and the progress of a state hook that announcers wait for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct FollowerFacts {
+    pub(crate) api: Api,
+    pub(crate) keys: Vec<String>,
+    pub(crate) recursive: bool,
+    /// The index or revision up to which all changes are in its files, and its command and `verify` have passed.
+    pub(crate) applied: u64,
+    /// Whether it cannot apply changes at present.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_failing: bool,
+}
+
+/// A request for the followers that have not applied a change of a key.
+#[derive(Debug)]
+pub(crate) struct FollowerQuery {
+    pub(crate) api: Api,
+    pub(crate) key: String,
+    /// The index or revision of the change, or of a later read.
+    pub(crate) index: u64,
+}
+
+/// The response to a [`FollowerQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct FollowerProgress {
+    /// The followers that have not applied the change, the failing ones first.
+    pub(crate) pending: Vec<PendingFollower>,
+    /// Whether the member may lack the reports of further followers.
+    pub(crate) lacks_reports: bool,
+}
+
+impl AnnouncerFacts {
+    pub(super) fn bound(&mut self) {
+        for text in self.unit.iter_mut().chain([&mut self.run]) {
+            clean(text, NAME_BYTES_MAX);
+        }
+
+        if let Some(follower) = &mut self.waits_for {
+            clean(&mut follower.host, NAME_BYTES_MAX);
+            clean(&mut follower.hook, NAME_BYTES_MAX);
+        }
+    }
+}
+
+impl FollowerFacts {
+    /// Returns whether the hook sees the changes of a key.
+    pub(crate) fn watches(&self, api: Api, key: &str) -> bool {
+        let covers = |watched: &String| {
+            let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
+                return false;
+            };
+            let is_hidden = api == Api::V2 && rest.contains("/_");
+            let is_below = rest.starts_with('/') && !is_hidden;
+            key == watched || (self.recursive && is_below)
+        };
+
+        self.api == api && self.keys.iter().any(covers)
+    }
+
+    pub(super) fn bound(&mut self) {
+        // Drop a long key, because a shortened one would name another key.
+        self.keys.retain(|key| key.len() <= NAME_BYTES_MAX);
+        self.keys.truncate(FOLLOWED_KEYS_MAX);
+    }
+}
+
+impl FollowerProgress {
+    /// Returns whether every follower has applied the change, which completes a withdrawal.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        !self.lacks_reports && self.pending.is_empty()
+    }
+
+    /// Returns whether every follower has applied the change or is failing, which completes a return.
+    pub(crate) fn is_confirmed_or_failing(&self) -> bool {
+        !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
+    }
+}

@@ -1,0 +1,163 @@
+//! The followers of an announcement: the state hooks, such as a balancer's, that must apply its changes.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::rollout_rights::{identify_sender, may_follow, may_use_key};
+use super::{Service, ServiceError};
+use crate::access::Principal;
+use crate::access::ranges::Permission;
+use crate::api::Api;
+use crate::fleet::report::{
+    FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, Report, UP_TO_DATE,
+};
+use crate::fleet::rollout::state::FollowerName;
+use crate::membership::reports::Reports;
+use crate::store::Store;
+
+/// The longest wait of one request, which stays below the timeouts of clients and proxies.
+const WAIT_MAX: Duration = Duration::from_millis(700);
+
+/// The longest delay by a member that does not send its reports.
+const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// The largest number of followers in a response.
+const PENDING_MAX: usize = 100;
+
+/// A follower whose report counts.
+pub(super) struct Follower {
+    pub(super) name: FollowerName,
+    facts: FollowerFacts,
+    /// Whether it is up to date, at least for the keys that it may read.
+    is_idle: bool,
+    /// The identity of its host.
+    sender: Principal,
+}
+
+impl Follower {
+    /// Returns whether it watches a key, and may read it.
+    pub(super) fn follows(&self, store: &Store, api: Api, key: &str) -> bool {
+        self.facts.watches(api, key) && may_use_key(store, &self.sender, Permission::Read, api, key)
+    }
+}
+
+impl Service {
+    /// Waits briefly until all followers of a key have applied a change, and returns those that have not.
+    ///
+    /// # Errors
+    ///
+    /// [`ServiceError::Denied`] unless the caller may write the key.
+    pub(crate) async fn wait_for_followers(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        query: &FollowerQuery,
+    ) -> Result<FollowerProgress, ServiceError> {
+        let store = self.applied().store.clone();
+        if !may_use_key(&store, caller, Permission::Write, query.api, &query.key) {
+            return Err(ServiceError::Denied);
+        }
+
+        let deadline = Instant::now() + WAIT_MAX;
+        let mut changes = reports.subscribe();
+
+        // The other members announce changed reports, but such a notice can be lost.
+        let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
+
+        // A follower confirms only the events that it sees, whereas the query may have the index of a later read.
+        let store = self.applied().store.clone();
+        let changed_at = store.find_last_change(query.api, &query.key, query.index);
+
+        loop {
+            let progress = find_progress(&store, reports, query, changed_at);
+            if progress.is_confirmed() || Instant::now() >= deadline {
+                return Ok(progress);
+            }
+            let _ = timeout_at(deadline, changes.changed()).await;
+        }
+    }
+}
+
+fn find_progress(
+    store: &Store,
+    reports: &Reports,
+    query: &FollowerQuery,
+    changed_at: Option<u64>,
+) -> FollowerProgress {
+    let index = changed_at.unwrap_or(query.index);
+    let is_behind =
+        |facts: &FollowerFacts| facts.applied < index && facts.watches(query.api, &query.key);
+    let mut lacks_reports = reports.may_lack_hosts(store);
+    let mut pending = Vec::new();
+
+    for heard in reports.list_heard() {
+        let Some(sender) = identify_sender(store, &heard) else {
+            continue;
+        };
+        let mut behind = list_followers(store, &sender, &heard.report, is_behind);
+        behind.retain(|follower| follower.follows(store, query.api, &query.key));
+
+        // A change that has left the history is so old that an idle follower has applied it.
+        if changed_at.is_none() {
+            behind.retain(|follower| !follower.is_idle);
+        }
+
+        if heard.is_silent() {
+            // After an outage of this member, a host may be silent only because nobody was listening.
+            lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
+            continue;
+        }
+
+        pending.extend(behind.into_iter().map(|follower| PendingFollower {
+            host: follower.name.host,
+            hook: follower.name.hook,
+            is_failing: follower.facts.is_failing,
+        }));
+    }
+
+    // Shorten the list from the middle, so that it keeps both failing and working followers.
+    pending.sort_by_key(|follower| !follower.is_failing);
+    if pending.len() > PENDING_MAX {
+        pending.drain(PENDING_MAX / 2..pending.len() - PENDING_MAX / 2);
+    }
+
+    FollowerProgress {
+        pending,
+        lacks_reports,
+    }
+}
+
+/// Lists the wanted followers in a report, if its sender may read their keys.
+pub(super) fn list_followers(
+    store: &Store,
+    sender: &Principal,
+    report: &Report,
+    is_wanted: impl Fn(&FollowerFacts) -> bool,
+) -> Vec<Follower> {
+    let mut followers = Vec::new();
+
+    for hook in &report.items.hooks {
+        let Some(facts) = hook.follower.as_ref().filter(|facts| is_wanted(facts)) else {
+            continue;
+        };
+
+        // An operator drains a broken balancer so that it blocks nothing. A working one may still carry traffic.
+        let is_excused = facts.is_failing && !store.records().own(&report.name).drains.is_empty();
+        let may_read = |key: &String| may_follow(store, sender, facts.api, key);
+        if is_excused || !facts.keys.iter().all(may_read) {
+            continue;
+        }
+
+        followers.push(Follower {
+            name: FollowerName {
+                host: report.name.clone(),
+                hook: hook.name.clone(),
+            },
+            facts: facts.clone(),
+            is_idle: hook.state.ends_with(UP_TO_DATE),
+            sender: sender.clone(),
+        });
+    }
+    followers
+}

@@ -1,0 +1,253 @@
+//! The reports of the hosts, translated into the coordinator's observations.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::followers::{Follower, list_followers};
+use super::rollout_rights::{identify_sender, may_use_key};
+use crate::access::Principal;
+use crate::access::ranges::{KeyRange, Permission};
+use crate::api::Api;
+use crate::fleet::report::{
+    ANNOUNCED, CUT_OFF, DEAD, DRAINED, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN, WITHDRAWN,
+};
+use crate::fleet::rollout::coordinator::{AnnouncerState, ObservedHost, ObservedService};
+use crate::fleet::rollout::state::FollowerName;
+use crate::fleet::rollout::to_service_keys;
+use crate::membership::reports::Reports;
+use crate::store::Store;
+
+/// The reports that may influence a decision.
+pub(super) struct ObservedFleet {
+    pub(super) hosts: BTreeMap<String, ObservedHost>,
+    failing_followers: Vec<Follower>,
+    store: Store,
+}
+
+/// Returns what this member knows now, without asking the other members.
+pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
+    let mut hosts = BTreeMap::new();
+    let mut failing_followers = Vec::new();
+
+    for heard in reports.list_heard() {
+        let Some(sender) = identify_sender(store, &heard) else {
+            continue;
+        };
+
+        if !heard.is_silent() {
+            let failing = list_followers(store, &sender, &heard.report, |facts| facts.is_failing);
+            failing_followers.extend(failing);
+        }
+
+        let host = ObservedHost {
+            age: heard.age,
+            stopped_hooks: list_stopped_hooks(&heard.report.items.hooks),
+            services: observe_services(store, &sender, &heard.report.items.services),
+        };
+        hosts.insert(heard.report.name.clone(), host);
+    }
+
+    ObservedFleet {
+        hosts,
+        failing_followers,
+        store: store.clone(),
+    }
+}
+
+impl ObservedFleet {
+    /// Returns a failing follower of an announced key, which is in the form of `to_service_keys`.
+    pub(super) fn find_failing_follower(&self, key: &str) -> Option<FollowerName> {
+        if self.failing_followers.is_empty() {
+            return None;
+        }
+
+        // That form has lost the keyspace and the leading slash, so try each spelling that the store has.
+        let absolute = format!("/{key}");
+        let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
+        let follower = spellings
+            .into_iter()
+            .filter(|(api, key)| self.has_key(*api, key))
+            .find_map(|(api, key)| {
+                let mut failing = self.failing_followers.iter();
+                failing.find(|follower| follower.follows(&self.store, api, key))
+            })?;
+        Some(follower.name.clone())
+    }
+
+    fn has_key(&self, api: Api, key: &str) -> bool {
+        match api {
+            Api::V2 => self.store.peek(key).is_some(),
+            Api::V3 => {
+                let range = KeyRange::single(key.to_owned().into());
+                self.store.keyspace().has_keys(&range)
+            }
+        }
+    }
+}
+
+/// Lists the names of the hooks whose process has ended.
+fn list_stopped_hooks(hooks: &[Item]) -> Vec<String> {
+    hooks
+        .iter()
+        .filter(|hook| matches!(hook.state.as_str(), DEAD | NOT_RUNNING))
+        .map(|hook| hook.name.clone())
+        .collect()
+}
+
+/// Returns one announcer for each key that the sender may write.
+fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<ObservedService> {
+    let may_write = |item: &&Item| {
+        let permits = |api| may_use_key(store, sender, Permission::Write, api, item.key_or_name());
+        match item.api {
+            Some(api) => permits(api),
+            // An announcer of 0.2.0 does not name its keyspace.
+            None => permits(Api::V2) || permits(Api::V3),
+        }
+    };
+
+    select_announcers(items.iter().filter(may_write))
+}
+
+/// Returns the announcer that speaks for each key. Two overlap while one replaces the other.
+fn select_announcers<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<ObservedService> {
+    let mut items = Vec::from_iter(items);
+    items.sort_by_key(|item| rank(item));
+
+    // The sort is stable, so the best announcer of each key comes first and is kept.
+    let mut services = Vec::from_iter(items.into_iter().filter_map(to_service));
+    services.sort_by(|left, right| left.key.cmp(&right.key));
+    services.dedup_by(|later, first| later.key == first.key);
+    services
+}
+
+/// Orders the announcers of one key: those that run come first, and among them the healthiest.
+fn rank(item: &Item) -> (bool, u8) {
+    let is_ending = matches!(item.state.as_str(), STOPPING | NOT_RUNNING);
+    let order = match to_state(item) {
+        AnnouncerState::Announced => 0,
+        AnnouncerState::Settling => 1,
+        AnnouncerState::Suspect => 2,
+        AnnouncerState::Withdrawn => 3,
+        AnnouncerState::Disconnected => 4,
+        AnnouncerState::Down => 5,
+        AnnouncerState::ShutDown => 6,
+        AnnouncerState::Stopped => 7,
+    };
+    (is_ending, order)
+}
+
+/// Translates an announcer. Returns none if no listing can show its key, because it would always seem to be down.
+fn to_service(item: &Item) -> Option<ObservedService> {
+    let key = to_service_keys(&[&[item.key_or_name().to_owned()]]).pop()?;
+    let (_, name) = key.rsplit_once('/')?;
+    let is_listable = match item.api.unwrap_or_default() {
+        Api::V2 => !name.starts_with('_'),
+        Api::V3 => item.key_or_name().ends_with(&key),
+    };
+    if !is_listable {
+        return None;
+    }
+
+    let facts = item.announcer.as_ref();
+    Some(ObservedService {
+        key,
+        state: to_state(item),
+        unit: facts.and_then(|facts| facts.unit.clone()),
+        check_period: facts.map(|facts| Duration::from_millis(facts.check_period_ms)),
+        declared_redundant: facts.and_then(|facts| facts.redundant),
+        is_ephemeral: facts.is_some_and(|facts| facts.is_ephemeral),
+    })
+}
+
+fn to_state(item: &Item) -> AnnouncerState {
+    let facts = item.announcer.as_ref();
+    if let Some(cause) = facts.and_then(|facts| facts.stop) {
+        return match cause {
+            StopCause::Requested => AnnouncerState::Stopped,
+            StopCause::Shutdown => AnnouncerState::ShutDown,
+            StopCause::Restart | StopCause::Other => AnnouncerState::Down,
+        };
+    }
+
+    let has_failed_check = facts.is_some_and(|facts| facts.has_failed_check);
+    match item.state.as_str() {
+        ANNOUNCED if has_failed_check => AnnouncerState::Suspect,
+        ANNOUNCED if item.is_settling => AnnouncerState::Settling,
+        ANNOUNCED => AnnouncerState::Announced,
+        CUT_OFF | UNKNOWN => AnnouncerState::Disconnected,
+        DRAINED | WITHDRAWN if item.is_failing != Some(true) => AnnouncerState::Withdrawn,
+        _ => AnnouncerState::Down,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::AnnouncerState::{
+        Announced, Disconnected, Down, Settling, ShutDown, Stopped, Suspect, Withdrawn,
+    };
+    use super::*;
+
+    fn item(state: &str, mut fields: Value) -> Item {
+        fields["name"] = json!("/services/web/a");
+        fields["level"] = json!("ok");
+        fields["state"] = json!(state);
+        serde_json::from_value(fields).expect("an item")
+    }
+
+    fn stopped(cause: &str) -> Item {
+        item("not running", json!({"announcer": {"stop": cause}}))
+    }
+
+    fn observe(items: &[Item]) -> Vec<AnnouncerState> {
+        let services = select_announcers(items.iter());
+        services.iter().map(|service| service.state).collect()
+    }
+
+    #[test]
+    fn only_a_confirmed_stop_is_deliberate() {
+        assert_eq!(observe(&[stopped("requested")]), [Stopped]);
+        assert_eq!(observe(&[stopped("shutdown")]), [ShutDown]);
+        assert_eq!(observe(&[stopped("restart")]), [Down]);
+        assert_eq!(observe(&[stopped("of a later release")]), [Down]);
+        assert_eq!(observe(&[item("not running", json!({}))]), [Down]);
+    }
+
+    #[test]
+    fn a_running_announcer_is_rated_by_its_check() {
+        let failed_once = json!({"announcer": {"hasFailedCheck": true}});
+        for (state, fields, expected) in [
+            ("announced", json!({}), Announced),
+            ("announced", json!({"isSettling": true}), Settling),
+            ("announced", failed_once, Suspect),
+            ("drained", json!({}), Withdrawn),
+            ("withdrawn for a turn", json!({"isFailing": true}), Down),
+            ("unknown", json!({}), Disconnected),
+        ] {
+            assert_eq!(observe(&[item(state, fields)]), [expected], "{state}");
+        }
+    }
+
+    #[test]
+    fn a_successor_speaks_for_the_key() {
+        let mut items = [stopped("requested"), item("starting", json!({}))];
+        assert_eq!(observe(&items), [Down]);
+
+        items.reverse();
+        assert_eq!(observe(&items), [Down]);
+    }
+
+    #[test]
+    fn a_key_that_no_listing_shows_is_ignored() {
+        for (api, key, count) in [
+            ("v2", "/web/_a", 0),
+            ("v3", "/web/_a", 1),
+            ("v3", "web//a", 0),
+            ("v2", "/web", 0),
+        ] {
+            let announcer = item("announced", json!({"api": api, "key": key}));
+            assert_eq!(observe(&[announcer]).len(), count, "{api} {key}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The output of failed steps: keeping it out of the log, and showing it to those who may read it.
+//!
+//! A hook sends its output with the step, so that it is known as soon as the halt is. Its host's report has a copy, which
+//! outlasts a restart of the members.
+
+use futures_util::future::join_all;
+
+use super::Service;
+use super::rollout_rights::{identify_sender, may_read_drains, to_trust};
+use crate::access::Principal;
+use crate::fleet::report::StepOutput;
+use crate::fleet::rollout::{Group, ListedHalt, Overview, Request, RolloutStep};
+use crate::membership::reports::{FailureId, Reports};
+use crate::store::Store;
+
+/// Moves the output from a step into the memory of this member.
+pub(super) fn divert_output(
+    store: &Store,
+    caller: &Principal,
+    reports: &Reports,
+    host: &str,
+    group: &Group,
+    request: &mut Request,
+) {
+    let Some(hook) = &mut request.hook else {
+        return;
+    };
+    let text_of_older_agent = std::mem::take(&mut hook.output);
+    let mut output = match hook.step_output.take() {
+        Some(output) => output,
+        None if text_of_older_agent.is_empty() => return,
+        None => StepOutput {
+            text: text_of_older_agent,
+            ..StepOutput::default()
+        },
+    };
+
+    if let RolloutStep::Failed { view, .. } = &request.step {
+        output.state.clone_from(&view.state);
+        let is_proven = to_trust(store, caller).is_trusted();
+        reports.keep_output(FailureId::new(group, host, &view.state, is_proven), output);
+    }
+}
+
+impl Service {
+    /// Adds the output to the halts of a listing that is already redacted for the caller.
+    pub(crate) async fn add_outputs(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        overview: &mut Overview,
+    ) {
+        let store = self.applied().store.clone();
+        let is_root = may_read_drains(&store, caller);
+
+        let mut additions = Vec::new();
+        for rollout in &mut overview.rollouts {
+            for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
+                additions.push(add_output(&store, reports, &rollout.group, halt, is_root));
+            }
+        }
+        join_all(additions).await;
+    }
+}
+
+async fn add_output(
+    store: &Store,
+    reports: &Reports,
+    group: &Group,
+    halt: &mut ListedHalt,
+    is_root: bool,
+) {
+    if halt.step.is_none() || halt.output.is_some() {
+        return;
+    }
+
+    // The redaction has removed the state unless the caller may read all keys of the hook.
+    if halt.state.is_empty() {
+        halt.is_output_withheld = true;
+        return;
+    }
+
+    let failure = FailureId::new(group, &halt.host, &halt.state, halt.is_proven);
+    let sent = reports.gather_output(failure).await;
+    let Some(output) = sent.or_else(|| find_reported(store, reports, group, halt)) else {
+        return;
+    };
+
+    if output.text.is_empty() {
+        return;
+    }
+
+    if is_root || output.is_for_readers {
+        halt.output = Some(output.text);
+    } else {
+        halt.is_output_withheld = true;
+    }
+}
+
+/// Returns the output of a halt from the report of its host.
+fn find_reported(
+    store: &Store,
+    reports: &Reports,
+    group: &Group,
+    halt: &ListedHalt,
+) -> Option<StepOutput> {
+    let mut all = reports.list_heard().into_iter();
+    let heard = all.find(|heard| heard.report.name == halt.host)?;
+    if halt.is_proven && identify_sender(store, &heard).is_none() {
+        return None;
+    }
+
+    let mut hooks = heard.report.items.hooks.iter();
+    let hook = hooks.find(|hook| hook.name == group.hook)?;
+    let mut output = hook.output.clone()?;
+
+    // Any local user can send an unproven step, and leave out the hook's keys that it may not read.
+    output.is_for_readers &= halt.is_proven;
+    (output.state == halt.state).then_some(output)
+}

@@ -100,6 +100,16 @@ pub(crate) enum PrepareError {
     Lost(String),
 }
 
+impl PrepareError {
+    /// Returns the message of a template that has called `fail`.
+    pub(super) fn fail_message(&self) -> Option<&str> {
+        let Self::Render(error) = self else {
+            return None;
+        };
+        error.fail_message.as_deref()
+    }
+}
+
 /// Renders the templates. An error, also that of `claimed`, is in [`Prepared::files`].
 pub(super) async fn prepare(
     plan: Arc<StatePlan>,

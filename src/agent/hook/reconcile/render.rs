@@ -16,6 +16,7 @@ use super::tree::Tree;
 use super::{filters, memory, readers, source, trace};
 use crate::agent::hook::confd;
 use crate::user_file::excerpt;
+use crate::yaml::report::escape_controls;
 
 /// The size of the stack on which the engine runs; enough for the limits of `source`.
 const STACK_BYTES: usize = 32 << 20;
@@ -28,8 +29,50 @@ pub(super) type Variables = Arc<BTreeMap<String, String>>;
 
 /// The name and line of a template that was not rendered, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub(crate) struct RenderError(String);
+#[error("{description}")]
+pub(crate) struct RenderError {
+    description: String,
+    /// The message that the template has passed to `fail`, shortened for a status line.
+    pub(super) fail_message: Option<String>,
+}
+
+/// A template's call of `fail`, with its message.
+#[derive(Debug, thiserror::Error)]
+#[error("the template has called fail")]
+struct FailCall(String);
+
+impl RenderError {
+    fn new(description: String) -> Self {
+        Self {
+            description,
+            fail_message: None,
+        }
+    }
+
+    fn from_engine(name: &str, source: &str, error: &Error) -> Self {
+        let cause = std::error::Error::source(error);
+        let Some(FailCall(message)) = cause.and_then(|cause| cause.downcast_ref()) else {
+            return Self::new(describe(name, source, error));
+        };
+
+        // Show only the template's own text, because a computed message may contain a secret value.
+        let is_literal = ['\'', '"']
+            .iter()
+            .any(|quote| source.contains(&format!("{quote}{message}{quote}")));
+        let message = if is_literal {
+            escape_controls(message)
+        } else {
+            String::from(
+                "fail was called; to see its message, pass one quoted text without escapes",
+            )
+        };
+
+        Self {
+            description: format!("{name}:{}: {message}", error.line().unwrap_or(1)),
+            fail_message: Some(excerpt(&message)),
+        }
+    }
+}
 
 /// Renders templates of one hook from one listing.
 pub(super) struct Renderer(Environment<'static>);
@@ -57,6 +100,7 @@ impl Renderer {
             value.or(default).unwrap_or_default()
         });
         engine.add_function("json", parse_json);
+        engine.add_function("fail", fail);
         engine.add_function("debug", |state: &State, values: Rest<Value>| {
             filters::PRETTY.measure(state, &values.iter().cloned().collect())?;
             Ok::<_, Error>(minijinja::functions::debug(state, values))
@@ -97,18 +141,19 @@ fn with_template<T: Send>(
     text: &str,
     work: fn(Template<'_, '_>) -> Result<T, Error>,
 ) -> Result<T, RenderError> {
-    let text = source::instrument(text).map_err(|error| RenderError(format!("{name}:{error}")))?;
+    let text =
+        source::instrument(text).map_err(|error| RenderError::new(format!("{name}:{error}")))?;
     let run = || {
         trace::begin(&text);
         let done = engine.template_from_named_str(name, &text).and_then(work);
-        done.map_err(|error| RenderError(describe(name, &text, &error)))
+        done.map_err(|error| RenderError::from_engine(name, &text, &error))
     };
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new()
             .stack_size(STACK_BYTES)
             .spawn_scoped(scope, run);
         let thread = thread
-            .map_err(|error| RenderError(format!("{name}: cannot start a thread: {error}")))?;
+            .map_err(|error| RenderError::new(format!("{name}: cannot start a thread: {error}")))?;
         thread
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -129,6 +174,11 @@ impl io::Write for Bounded {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
+}
+
+/// Ends the rendering, so that the hook keeps its files and reports the message.
+fn fail(message: &str) -> Result<Value, Error> {
+    Err(Error::from(ErrorKind::InvalidOperation).with_source(FailCall(message.to_owned())))
 }
 
 /// The value of a text in JSON; the default if it is not valid.
@@ -182,10 +232,7 @@ fn describe(name: &str, source: &str, error: &Error) -> String {
         Some(keys) if is_about_value && !is_named => format!("{reason} ({keys})"),
         _ => reason,
     };
-    format!(
-        "{name}:{line} {}",
-        crate::yaml::report::escape_controls(&reason)
-    )
+    format!("{name}:{line} {}", escape_controls(&reason))
 }
 
 /// Returns the inside of the tag at an offset.
@@ -220,6 +267,16 @@ mod tests {
 
     fn bad(text: &str) -> String {
         render(text).expect_err("it is refused")
+    }
+
+    #[test]
+    fn fail_reports_its_message_but_no_value() {
+        assert_eq!(bad("a\n{{ fail('no backend') }}"), "t:2: no backend");
+        assert_eq!(good("{{ 'a' or fail('no backend') }}"), "a");
+        assert_eq!(
+            bad("{{ fail('bad: ' ~ get('/s/web/a')) }}"),
+            "t:1: fail was called; to see its message, pass one quoted text without escapes"
+        );
     }
 
     #[test]

@@ -26,6 +26,7 @@ write_files:
           proxy: readonly
           peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
         exec-watch:
+          # docs/balancers.md explains this hook, and has one for HAProxy.
           - name: nginx
             key: /services/web
             templates:
@@ -40,8 +41,7 @@ write_files:
                       {%- for service in ls('/services/web') if service.value is address %}
                       server {{ service.value }};
                       {%- else %}
-                      # nginx refuses an empty upstream.
-                      server 127.0.0.1:1 down;
+                      {{ fail('no backend is announced; keeping the last list') }}
                       {%- endfor %}
                     }
                     server {
@@ -53,7 +53,7 @@ write_files:
                     }
                   }
             command: [systemctl, reload-or-restart, nginx]
-            # A backend stops 3 s after its key is gone.
+            # Keep this short, because each restart of a backend waits for this hook.
             wait: {min: 1, max: 1}
         units:
           - name: etcd.service

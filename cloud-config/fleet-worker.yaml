@@ -45,9 +45,14 @@ write_files:
               - dest: /etc/web.password
                 mode: "0600"
                 inline: "{{ get('/secrets/web/password') }}"
+            # The service leaves the balancer before the command, and returns after verify has passed.
+            services: [web]
             command: [systemctl, restart, web]
+            # Longer than the 90 s that systemd allows for a graceful stop.
+            timeout: 120
             verify: curl -fsS -o /dev/null http://127.0.0.1:8080/
-            timeout: 15
+            # The time that the service may need to start.
+            verify-timeout: 15
             on-failure: rollback
             rollout: {at-once: 1}
         # After an update that asks for it, the hosts reboot in turn, within this window.

@@ -14,9 +14,9 @@ write_files:
           addr: $private_ipv4:4001
           peer-addr: $private_ipv4:7001
         exec-watch:
-          # Keeps the servers of a proxy in line with the keys below /services, and reloads the proxy once after changes.
+          # Keeps the servers of a proxy in line with the keys below /services/web, and reloads the proxy once after changes.
           - name: proxy
-            key: /services
+            key: /services/web
             templates:
               - dest: /etc/haproxy/haproxy.cfg
                 mode: "0644"
@@ -28,12 +28,17 @@ write_files:
                     timeout connect 5s
                     timeout client 30s
                     timeout server 30s
+                    # For keep-alive clients during a reload; see docs/balancers.md.
+                    option idle-close-on-response
+                    option redispatch 1
                   frontend web
                     bind :80
                     default_backend web
                   backend web
                     {%- for service in ls('/services/web') if service.name is name and service.value is address %}
                     server {{ service.name }} {{ service.value }} check
+                    {%- else %}
+                    {{ fail('no backend is announced; keeping the last list') }}
                     {%- endfor %}
             command: [systemctl, reload, haproxy.service]
             # Act when nothing has changed for 2 seconds, and after 20 seconds at the latest.

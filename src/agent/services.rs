@@ -1,17 +1,17 @@
 //! The services of this host, as their announcers report them to its daemon. Hooks and reboots wait for their return.
 
 use std::io;
-use std::process::Stdio;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
+use super::unit::{UnitState, run_systemctl};
 use crate::client::Client;
 use crate::client::report::read_own_report;
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Item, NOT_RUNNING, Report, STOPPING};
+use crate::fleet::rollout::{matches_service_name, to_service_keys};
 
 /// The time between two reads of the report, which do not leave this host.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -22,9 +22,6 @@ const STATUS_DELAY_MS: i64 = 3000;
 /// The longest wait for a daemon that may be restarting.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time after which an announcer counts as staying stopped. It exceeds `RestartSec` of the unit.
-const RESTART_GRACE: Duration = Duration::from_secs(7);
-
 /// An instance of a service on this host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalService {
@@ -33,10 +30,40 @@ pub(crate) struct LocalService {
     pub(crate) name: String,
 }
 
-/// A service that has not returned in time.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not announced again: {0}")]
-pub(crate) struct NotBack(String);
+impl LocalService {
+    /// Selects the statuses of its announcers. Those of 0.2.0 do not name their keyspace.
+    pub(crate) fn select<'a>(&self, announcers: &'a [Item]) -> impl Iterator<Item = &'a Item> {
+        let has_exact = announcers.iter().any(|item| item.label() == self.name);
+        announcers.iter().filter(move |item| {
+            if has_exact {
+                item.label() == self.name
+            } else {
+                item.key_or_name() == self.key
+            }
+        })
+    }
+
+    /// Returns the systemd unit that its announcer is bound to.
+    pub(crate) fn find_unit<'a>(&self, announcers: &'a [Item]) -> Option<&'a str> {
+        self.select(announcers).find_map(to_unit)
+    }
+
+    /// Returns whether a hook with these `services` affects it.
+    pub(crate) fn is_affected(&self, names: Option<&[String]>, announcers: &[Item]) -> bool {
+        let unit = self.find_unit(announcers);
+        names.is_none_or(|names| {
+            names
+                .iter()
+                .any(|name| matches_service_name(name, &self.key, unit))
+        })
+    }
+
+    /// Returns whether it is in a list of keys from the cluster's records.
+    pub(crate) fn is_among(&self, keys: &[String]) -> bool {
+        let recorded = to_service_keys(&[std::slice::from_ref(&self.name)]);
+        recorded.iter().any(|key| keys.contains(key))
+    }
+}
 
 /// The progress of a service's return. Of two announcers of one key, the greater counts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,20 +97,32 @@ impl ServiceReturn {
 
 /// Lists the services that must return after a disruption; none if the caller cannot have the report of this host.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
+    let report = read_complete_report(client).await;
+    report.as_ref().map(list_reported).unwrap_or_default()
+}
+
+/// Reads the report of this host, and waits briefly for a daemon that is restarting.
+///
+/// # Errors
+///
+/// The caller may not read the report, or no daemon responds.
+pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> {
     let deadline = Instant::now() + DAEMON_TIMEOUT;
     loop {
-        let is_late = Instant::now() >= deadline;
-        match read_own_report(client).await {
-            Ok(report) if is_late || !is_incomplete(&report, Timestamp::now()) => {
-                return list_reported(&report);
-            }
-            Err(error) if is_late || error.kind() != io::ErrorKind::NotConnected => {
-                return Vec::new();
-            }
+        let report = read_own_report(client).await;
+        let is_restarting = match &report {
+            Ok(report) => is_incomplete(report, Timestamp::now()),
             // The units name the socket also on a host without a daemon.
-            Err(_) if client.local_daemon().existing_socket().is_none() => return Vec::new(),
-            Ok(_) | Err(_) => sleep(POLL_INTERVAL).await,
+            Err(error) => {
+                error.kind() == io::ErrorKind::NotConnected
+                    && client.local_daemon().existing_socket().is_some()
+            }
+        };
+
+        if !is_restarting || Instant::now() >= deadline {
+            return report;
         }
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -100,58 +139,32 @@ pub(crate) fn list_reported(report: &Report) -> Vec<LocalService> {
     services
 }
 
-/// Waits until the services are announced and their stop delays have passed, except those that are drained or stay stopped.
-///
-/// # Errors
-///
-/// One is not announced after `limit`.
-pub(crate) async fn wait_for_return(
-    client: &Client,
-    services: &[LocalService],
-    limit: Duration,
-) -> Result<(), NotBack> {
-    let start = Instant::now();
-    let mut last_running = vec![(start, false); services.len()];
-    if services.is_empty() {
-        return Ok(());
-    }
-    loop {
-        let report = read_own_report(client).await;
-        let mut is_complete = true;
-        for (LocalService { key, .. }, (running, was_announced)) in
-            services.iter().zip(&mut last_running)
-        {
-            let progress = match &report {
-                Ok(report) => ServiceReturn::of(key, &report.items.services),
-                Err(error) => ServiceReturn::Missing(format!("unknown ({error})")),
-            };
-            if progress != ServiceReturn::Stopped {
-                *running = Instant::now();
-            }
-            *was_announced |= progress == ServiceReturn::Settling;
-            let status = match progress {
-                ServiceReturn::Complete | ServiceReturn::Drained => continue,
-                // A service in a crash loop neither settles nor stays stopped.
-                ServiceReturn::Stopping if *was_announced => Some(String::from("stopping again")),
-                ServiceReturn::Settling | ServiceReturn::Stopping => None,
-                ServiceReturn::Missing(status) => Some(status),
-                ServiceReturn::Stopped if running.elapsed() < RESTART_GRACE => None,
-                ServiceReturn::Stopped if !is_complete || !has_queued_announcer().await => continue,
-                ServiceReturn::Stopped => {
-                    *running = Instant::now();
-                    Some(String::from("waiting for the start of its unit"))
-                }
-            };
-            if let Some(status) = status.filter(|_| start.elapsed() >= limit) {
-                return Err(NotBack(format!("{key} is {status}")));
-            }
-            is_complete = false;
+/// Returns a warning for each name in a hook's `services` that matches neither an announcer nor a unit of this host.
+pub(crate) async fn warn_of_unknown_names(names: &[String], announcers: &[Item]) -> Vec<String> {
+    let keys: Vec<String> = announcers.iter().map(Item::label).collect();
+    let known = if keys.is_empty() {
+        String::from("none")
+    } else {
+        keys.join(", ")
+    };
+
+    let mut warnings = Vec::new();
+    for name in names {
+        let has_announcer = announcers
+            .iter()
+            .any(|item| matches_service_name(name, item.key_or_name(), to_unit(item)));
+        if !has_announcer && UnitState::query(name).await.is_none() {
+            warnings.push(format!(
+                "`services` names {name}, which matches no unit or announcer of this host, so turns do not protect it; correct the \
+                 name, or start its announcer (known announcers: {known})"
+));
         }
-        if is_complete {
-            return Ok(());
-        }
-        sleep(POLL_INTERVAL).await;
     }
+    warnings
+}
+
+fn to_unit(announcer: &Item) -> Option<&str> {
+    announcer.announcer.as_ref()?.unit.as_deref()
 }
 
 /// Returns whether the daemon is so new that its report may lack running services.
@@ -163,20 +176,15 @@ pub(crate) fn may_be_announced(service: &Item) -> bool {
     [ANNOUNCED, CUT_OFF].contains(&service.state.as_str())
 }
 
-fn is_only_drained(service: &Item) -> bool {
+pub(crate) fn is_only_drained(service: &Item) -> bool {
     // Announcers and daemons of 0.2.0 lack the field, and have a detail only for a failure.
     service.state == DRAINED && !service.is_failing.unwrap_or(!service.detail.is_empty())
 }
 
 /// Returns whether systemd is about to start an announcer, whose service may be slow to become ready.
-async fn has_queued_announcer() -> bool {
-    let listing = Command::new("systemctl")
-        .args(["list-jobs", "--no-legend", "etcd-announce@*"])
-        .env_remove("NOTIFY_SOCKET")
-        .stdin(Stdio::null())
-        .kill_on_drop(true)
-        .output();
-    matches!(timeout(DAEMON_TIMEOUT, listing).await, Ok(Ok(jobs)) if jobs.stdout.contains(&b'@'))
+pub(crate) async fn has_queued_announcer() -> bool {
+    let jobs = run_systemctl(&["list-jobs", "--no-legend", "etcd-announce@*"]).await;
+    jobs.is_some_and(|jobs| jobs.contains('@'))
 }
 
 #[cfg(test)]

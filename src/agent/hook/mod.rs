@@ -23,6 +23,7 @@ mod event;
 mod hold;
 mod inherit;
 mod listing;
+mod lock_file;
 mod lookout;
 mod notify;
 mod open_files;

@@ -232,6 +232,9 @@ impl Service {
             (status.key, status.index, status.held) = (key, None, None);
             status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
+            if !hook.is_by_state() {
+                status.follower = None;
+            }
             status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);
             (status.rolled_back, status.halted, status.queued) = (None, None, None);

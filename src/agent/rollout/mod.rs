@@ -5,6 +5,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod timer;
+pub(crate) mod turn;
 
 pub(crate) use machine::{Action, Machine, Options, Outcome, Progress, Target};
 pub(crate) use status::Status;

@@ -8,7 +8,9 @@ use crate::agent::hook::{
     Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
     find_if_empty,
 };
+use crate::agent::services::warn_of_unknown_names;
 use crate::client::Request;
+use crate::client::report::read_own_report;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
@@ -46,9 +48,7 @@ pub(crate) fn check(
                 for missing in specs.filter_map(|spec| spec.check().err()) {
                     print_line(Some(name), &format!("warning: {missing}"));
                 }
-                if let HookPlan::State(plan) = plan
-                    && (plan.has_templates() || plan.at_once.is_some())
-                {
+                if let HookPlan::State(plan) = plan {
                     plans.push(*plan);
                 }
             }
@@ -65,7 +65,11 @@ pub(crate) fn check(
             .map_err(|error| errors.push(format!("{}: error: {error}", plan.name)))
             .is_ok()
     });
+    plans.retain(|plan| plan.has_templates() || plan.at_once.is_some());
+
+    warn_of_unknown_services(global, &plans)?;
     warn_of_keys_elsewhere(global, &subjects)?;
+
     let mut skipped = Vec::new();
     if !plans.is_empty() {
         run(async || {
@@ -175,6 +179,27 @@ pub(crate) fn print_differences(
                     );
                 }
                 output::print(&file.diff)?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Warns of each name in `services` that matches nothing on this host.
+fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Result<(), Exit> {
+    if plans.iter().all(|plan| plan.named_services().is_empty()) {
+        return Ok(());
+    }
+
+    run(async || {
+        let report = read_own_report(&Session::new(global).client).await;
+        let announcers = report
+            .map(|report| report.items.services)
+            .unwrap_or_default();
+
+        for plan in plans {
+            for warning in warn_of_unknown_names(plan.named_services(), &announcers).await {
+                print_line(Some(&plan.name), &format!("warning: {warning}"));
             }
         }
         Ok(())

@@ -12,13 +12,14 @@
 //! in part, and `gone` removes one key only.
 
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::{File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
+use crate::agent::hook::lock_file;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::host::atomic_file;
 
@@ -89,15 +90,11 @@ impl Lock {
     pub(crate) fn take(path: &Path) -> Result<Self, StateError> {
         let mut lock_path = OsString::from(path);
         lock_path.push(".lock");
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&lock_path)
-            .map_err(|error| StateError::Lock(lock_path.into(), error))?;
-        match file.try_lock() {
-            Ok(()) => Ok(Self { _file: file }),
-            Err(_) => Err(StateError::InUse(path.to_owned())),
+
+        match lock_file::lock(Path::new(&lock_path)) {
+            Ok(file) => Ok(Self { _file: file }),
+            Err(TryLockError::WouldBlock) => Err(StateError::InUse(path.to_owned())),
+            Err(TryLockError::Error(error)) => Err(StateError::Lock(lock_path.into(), error)),
         }
     }
 }

@@ -1,153 +1,158 @@
-//! The steps after the files are in place: the command, `verify`, the hold, and the return of the announced services.
+//! Carries out what a [`Turn`] decides: the withdrawal before the files are replaced, and the command, `verify`, the hold and
+//! the return after that.
 
-use std::future::pending;
-use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::apply::{ApplyError, Attempt};
+use super::observer::Observer;
 use super::output::Rendered;
 use super::prepare::Prepared;
-use crate::agent::hook::command::{CommandSpec, Outcome};
+use super::process::TurnProcess;
+use super::registration::REQUEST_TIMEOUT;
+use crate::agent::announce::withhold::{Selection, is_supported_by};
+use crate::agent::hook::command::Outcome;
 use crate::agent::hook::event::state::{Lock, StateError};
 use crate::agent::hook::shutdown::Stage;
-use crate::agent::services::{list_announced, wait_for_return};
-
-/// The pause between two runs of `verify`.
-const VERIFY_EVERY: Duration = Duration::from_millis(500);
+use crate::agent::rollout::turn::{
+    AffectedService, Delay, Turn, TurnAction, TurnEnd, TurnPhase, TurnPlan,
+};
+use crate::agent::services::list_announced;
+use crate::fleet::report::Item;
+use crate::fleet::rollout::{Group, Request, Response, TurnTerms};
 
 /// The timeout of a `verify` that tells whether the service runs before a change.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time that an announcer gets before other files end the wait for it.
-const RETURN_GRACE: Duration = Duration::from_secs(8);
-
 /// The pause between two attempts to lock out the commands of other rollouts.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
+
+/// The length from which a wait is logged. Every turn waits for its followers briefly.
+const NOTABLE_DELAY: Duration = Duration::from_secs(2);
 
 /// The conditions of one change or rollback.
 #[derive(Clone, Default)]
 pub(super) struct TrialTerms {
+    pub(super) is_rollback: bool,
     /// The time for which `verify` must keep passing.
     pub(super) hold: Duration,
     /// Whether the commands of other rollouts must not run at the same time.
     pub(super) is_exclusive: bool,
     /// The renderings, and the digest of the present one. Another one ends a `verify` that has not passed.
     pub(super) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
+    /// The terms from the cluster. They are empty below cluster version 6.
+    pub(super) granted: TurnTerms,
+    /// The step that asks for the turn again.
+    pub(super) confirmation: Option<(Group, Request)>,
 }
 
-impl TrialTerms {
-    async fn wait_for_other_files(&self) {
-        if let Some((mut renderings, digest)) = self.renderings.clone() {
-            // Otherwise no files would ever pass while the keys keep changing.
-            sleep(VERIFY_EVERY).await;
-            let is_other = |one: &Prepared| {
-                // Keys that are set back give the files that a rollback is verifying.
-                let differ = |files: &Vec<Rendered>| {
-                    files.is_empty() || !files.iter().all(Rendered::is_in_place)
-                };
-                one.digest != digest && one.hold.is_none() && one.files.as_ref().is_ok_and(differ)
-            };
-            if renderings
-                .wait_for(|one| one.as_ref().is_some_and(is_other))
-                .await
-                .is_ok()
-            {
-                return;
-            }
+/// A running turn.
+pub(super) struct Activation {
+    pub(super) turn: Turn,
+    terms: TrialTerms,
+    observer: Observer,
+    process: TurnProcess,
+    /// The lock that keeps the commands of other rollouts out.
+    lock: Option<Lock>,
+    /// The last failed run since a success, and its output.
+    failure: Option<(Outcome, String)>,
+    has_newer_files: bool,
+    delay: Option<Delay>,
+    /// The time at which the present delay is logged.
+    log_at: Option<Instant>,
+}
+
+impl Activation {
+    /// Returns whether the command has succeeded.
+    pub(super) fn is_after_command(&self) -> bool {
+        matches!(
+            self.turn.phase(),
+            TurnPhase::Verifying | TurnPhase::Returning
+        )
+    }
+
+    async fn decide(&mut self) -> TurnAction {
+        let is_after_command = self.is_after_command();
+        if is_after_command {
+            self.look_for_newer_files();
         }
-        pending().await
+
+        let mut observed = self.observer.observe(is_after_command).await;
+        observed.has_newer_files = self.has_newer_files;
+        self.turn.next(&observed, Instant::now())
+    }
+
+    fn look_for_newer_files(&mut self) {
+        let Some((renderings, digest)) = &mut self.terms.renderings else {
+            return;
+        };
+        if !renderings.has_changed().unwrap_or(false) {
+            return;
+        }
+
+        // Keys that are set back render the files that a rollback is verifying.
+        let differ =
+            |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(Rendered::is_in_place);
+        self.has_newer_files = renderings
+            .borrow_and_update()
+            .as_ref()
+            .is_some_and(|latest| {
+                latest.digest != *digest
+                    && latest.hold.is_none()
+                    && latest.files.as_ref().is_ok_and(differ)
+            });
     }
 }
 
 impl Attempt {
-    /// Runs the command, and waits until the service is back.
-    pub(super) async fn activate(&self, terms: &TrialTerms) -> Result<(), ApplyError> {
-        self.run_alone(terms).await?;
-        self.wait_for_service(terms).await
-    }
-
-    /// Acts as [`Self::activate`], and records `digest` if the hook is stopped after the command.
-    ///
-    /// A service that has outlived such a stop is not restarted. The command may be the cause of the stop, as by a reboot.
-    pub(super) async fn activate_once(
+    /// Begins a turn, and returns when the files may be replaced. A resumed turn skips the withdrawal and the command.
+    pub(super) async fn withdraw(
         &mut self,
-        digest: String,
-        has_run: bool,
         terms: &TrialTerms,
-    ) -> Result<(), ApplyError> {
-        if !has_run || self.plan.verify.is_some() && self.probe_service().await != Some(true) {
-            self.run_alone(terms).await?;
-        }
-        let result = self.wait_for_service(terms).await;
-        if matches!(result, Err(ApplyError::Interrupted)) && self.must_wait(terms) {
-            self.record.holding = Some(digest);
-            // Without it, the command only runs again.
-            let _ = self.save().await;
-        }
-        result
-    }
+        is_resumed: bool,
+    ) -> Result<Box<Activation>, ApplyError> {
+        let observer = Observer::start(&self.client, &self.record.services);
+        let plan = self.plan_turn(terms, is_resumed, &observer.read_announcers().await);
+        let mut activation = Box::new(Activation {
+            turn: Turn::new(plan, Instant::now()),
+            terms: terms.clone(),
+            observer,
+            process: TurnProcess::idle(),
+            lock: None,
+            failure: None,
+            has_newer_files: false,
+            delay: None,
+            log_at: None,
+        });
 
-    /// Returns whether a hold or a return follows `verify`.
-    fn must_wait(&self, terms: &TrialTerms) -> bool {
-        !terms.hold.is_zero() || !self.record.services.is_empty()
-    }
-
-    async fn run_alone(&self, terms: &TrialTerms) -> Result<(), ApplyError> {
-        if !self.plan.spec.words.is_empty() {
-            let _lock = self.lock_commands(terms).await?;
-            let ran = self.run_command().await;
-            ran.map_err(|error| self.unless_stopping(error))?;
-        }
-        Ok(())
-    }
-
-    /// Runs `verify` until it passes, and then through the hold and the return of the announced services.
-    pub(super) async fn wait_for_service(&self, terms: &TrialTerms) -> Result<(), ApplyError> {
-        if let Some(spec) = &self.plan.verify {
-            self.verify_unless_superseded(spec, terms).await?;
-        }
-        if !self.must_wait(terms) {
-            return Ok(());
-        }
-        let (is_over, mut stage) = (watch::Sender::new(false), self.stage.clone());
-        let returning = async {
-            sleep(terms.hold).await;
-            let limit = self.plan.spec.timeout.unwrap_or_default();
-            tokio::select! {
-                back = wait_for_return(&self.client, &self.record.services, limit) => back.map_err(ApplyError::Return),
-                () = Box::pin(self.wait_for_correction(terms)) => Err(ApplyError::Superseded),
+        let before = self.recovery.withheld.selection.clone();
+        self.begin_withholding(&activation.turn, terms).await?;
+        if !is_resumed && let Err(error) = Box::pin(self.drive(&mut activation)).await {
+            if self.plan.withholds() && self.withhold(before).is_err() {
+                self.release_services();
             }
-        };
-        let waiting = async {
-            let result = tokio::select! {
-                back = returning => back,
-                _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => Err(ApplyError::Interrupted),
-            };
-            is_over.send_replace(true);
-            // An error here would abandon a running `verify`.
-            Ok(result)
-        };
-        tokio::try_join!(waiting, self.keep_verifying(is_over.subscribe()))?.0
+            return Err(error);
+        }
+        Ok(activation)
     }
 
-    /// Waits until the keys give other files while a service stays withdrawn.
-    async fn wait_for_correction(&self, terms: &TrialTerms) {
-        sleep(RETURN_GRACE).await;
-        loop {
-            terms.wait_for_other_files().await;
-            let announced = list_announced(&self.client).await;
-            if !self
-                .record
-                .services
-                .iter()
-                .all(|one| announced.contains(one))
-            {
-                return;
-            }
+    /// Runs the command, and waits until the services are back. The files must be in place.
+    pub(super) async fn activate(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        if activation.terms.is_exclusive
+            && !activation.is_after_command()
+            && !self.plan.spec.words.is_empty()
+        {
+            activation.lock = self.lock_commands().await?;
+        }
+        activation.observer.note_units().await;
+
+        match Box::pin(self.drive(activation)).await {
+            // A failure says nothing about the files while the host may be shutting its services down.
+            Err(_) if self.is_stopping() && self.plan.is_guarded() => Err(ApplyError::Interrupted),
+            result => result,
         }
     }
 
@@ -159,14 +164,195 @@ impl Attempt {
         (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
     }
 
-    /// Waits for the commands of other rollouts. The cluster does not order those that need no turn.
-    async fn lock_commands(&self, terms: &TrialTerms) -> Result<Option<Lock>, ApplyError> {
-        if !terms.is_exclusive {
-            return Ok(None);
+    /// Returns whether `verify` passes now or, without one, whether the affected services are announced.
+    pub(super) async fn has_recovered(&self) -> bool {
+        if self.plan.verify.is_some() {
+            return self.probe_service().await == Some(true);
         }
+
+        let announced = list_announced(&self.client).await;
+        self.record
+            .services
+            .iter()
+            .all(|service| announced.contains(service))
+    }
+
+    fn plan_turn(&self, terms: &TrialTerms, is_resumed: bool, announcers: &[Item]) -> TurnPlan {
+        let withdrawn = &self.recovery.withheld.selection.keys;
+        let services = self.record.services.iter().map(|service| AffectedService {
+            key: service.name.clone(),
+            is_replaceable: service.is_among(&terms.granted.replaceable),
+            can_withdraw: service.select(announcers).all(is_supported_by)
+                && !withdrawn.contains(&service.name),
+        });
+
+        let command_timeout = self.plan.spec.timeout.unwrap_or_default();
+        TurnPlan {
+            is_rollback: terms.is_rollback,
+            is_resumed,
+            has_verify: self.plan.verify.is_some(),
+            command_timeout,
+            verify_timeout: self.plan.verify_timeout(),
+            hold: terms.hold,
+            withholds: self.plan.withholds(),
+            is_overridden: terms.granted.is_overridden,
+            services: services.collect(),
+        }
+    }
+
+    async fn begin_withholding(
+        &mut self,
+        turn: &Turn,
+        terms: &TrialTerms,
+    ) -> Result<(), ApplyError> {
+        if !turn.is_withholding() {
+            if !self.record.services.is_empty() {
+                // Ignore an error, because this lease only makes a stopping announcer wait longer for the cluster.
+                let _ = self.withhold(Selection::default());
+            }
+            return Ok(());
+        }
+
+        let mut keys = turn.list_withdrawn();
+        let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
+        if !keys.is_empty() {
+            self.log(&format!("withdrawing {}", keys.join(", ")));
+            // Remember the services, which a restarted hook would not find announced. A later save reports a full disk.
+            let _ = self.save().await;
+        }
+
+        keys.extend_from_slice(&self.recovery.withheld.selection.keys);
+        let names = self.plan.named_services().to_vec();
+        if let Err(error) = self.withhold(Selection { keys, names }) {
+            let reason = format!("cannot withhold the services: {error}");
+            if may_postpone {
+                return Err(ApplyError::Postponed(reason));
+            }
+            self.log(&format!("warning: {reason}"));
+        }
+        Ok(())
+    }
+
+    /// Carries out the turn's actions until the files are to be replaced, or until it ends.
+    async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        loop {
+            let action = activation.decide().await;
+            self.log_delay(activation);
+            if activation.is_after_command() && !activation.turn.is_withholding() {
+                self.release_services();
+            }
+
+            match action {
+                TurnAction::Replace => return Ok(()),
+                TurnAction::End(end) => {
+                    activation.process.terminate().await;
+                    return self.conclude(end, activation.failure.take());
+                }
+                TurnAction::Confirm => {
+                    let response = self.confirm(&mut activation.terms).await;
+                    activation.turn.confirmed(response.as_ref(), Instant::now());
+                }
+                TurnAction::RunCommand if self.plan.spec.words.is_empty() => {
+                    activation.turn.finished(true)
+                }
+                TurnAction::RunCommand => {
+                    activation.process = TurnProcess::start(self, &self.plan.spec)
+                }
+                TurnAction::Verify => match &self.plan.verify {
+                    Some(verify) => activation.process = TurnProcess::start(self, verify),
+                    None => activation.turn.finished(true),
+                },
+                TurnAction::Terminate => {
+                    activation.process.time_out();
+                    self.wait_for_process(activation).await;
+                }
+                TurnAction::Wait if self.is_stopping() && !activation.process.is_running() => {
+                    return Err(ApplyError::Interrupted);
+                }
+                TurnAction::Wait => self.wait_for_process(activation).await,
+            }
+        }
+    }
+
+    /// Waits for one tick, and tells the turn if its process has ended.
+    async fn wait_for_process(&self, activation: &mut Activation) {
+        let shutdown = *self.stage.borrow();
+        let Some(outcome) = activation.process.wait(shutdown).await else {
+            return;
+        };
+
+        activation.lock = None;
+        activation.turn.finished(outcome.is_success());
+        if outcome.is_success() {
+            activation.failure = None;
+            return;
+        }
+
+        // A run that the deadline has cut short says less than the one before it.
+        if activation.failure.is_none() || !matches!(outcome, Outcome::TimedOut(_)) {
+            activation.failure = Some((outcome, self.output.take()));
+        }
+        // One failure ends the hold, so rule out an outage that has only just begun.
+        if activation.turn.phase() == TurnPhase::Returning {
+            activation.observer.probe_cluster().await;
+        }
+    }
+
+    async fn confirm(&self, terms: &mut TrialTerms) -> Option<Response> {
+        let (group, request) = terms.confirmation.as_mut()?;
+        let Ok(Ok(response)) =
+            timeout(REQUEST_TIMEOUT, self.client.send_step(group, request)).await
+        else {
+            self.client.reload_credentials();
+            return None;
+        };
+
+        request.seen = response.revision;
+        Some(response)
+    }
+
+    fn conclude(&self, end: TurnEnd, failure: Option<(Outcome, String)>) -> Result<(), ApplyError> {
+        let limit = self.plan.verify_timeout();
+        let (outcome, output) = failure.unwrap_or((Outcome::TimedOut(limit), String::new()));
+        self.output.take();
+        self.output.push(output.as_bytes());
+
+        match end {
+            TurnEnd::Passed => Ok(()),
+            TurnEnd::PassedWithout(missing) => {
+                self.log(&format!(
+                    "warning: the rollback has passed verify, but {missing}"
+                ));
+                Ok(())
+            }
+            TurnEnd::Postponed(reason) => Err(ApplyError::Postponed(reason)),
+            TurnEnd::Superseded => Err(ApplyError::Superseded),
+            TurnEnd::CommandFailed => Err(ApplyError::Command(self.plan.spec.name(), outcome)),
+            TurnEnd::VerifyFailed => Err(ApplyError::Verify(limit, outcome)),
+            TurnEnd::Relapsed(after) => Err(ApplyError::Relapse(after.as_secs(), outcome)),
+            TurnEnd::NotBack(reason) => Err(ApplyError::Return(reason)),
+        }
+    }
+
+    fn log_delay(&self, activation: &mut Activation) {
+        if activation.turn.delay() != activation.delay.as_ref() {
+            activation.delay = activation.turn.delay().cloned();
+            activation.log_at = Some(Instant::now() + NOTABLE_DELAY);
+        }
+
+        if let Some(delay) = &activation.delay
+            && activation.log_at.is_some_and(|due| due <= Instant::now())
+        {
+            self.log(&format!("the turn is {delay}"));
+            activation.log_at = None;
+        }
+    }
+
+    /// Waits for the commands of other rollouts. The cluster does not order those that need no turn.
+    async fn lock_commands(&self) -> Result<Option<Lock>, ApplyError> {
         loop {
             match Lock::take(&self.plan.state.with_file_name(".commands")) {
-                Err(StateError::InUse(_)) if *self.stage.borrow() >= Stage::Stopping => {
+                Err(StateError::InUse(_)) if self.is_stopping() => {
                     return Err(ApplyError::Interrupted);
                 }
                 Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
@@ -176,90 +362,7 @@ impl Attempt {
         }
     }
 
-    /// Discounts a failure while the host may be shutting its services down: it says nothing about the files.
-    fn unless_stopping(&self, error: ApplyError) -> ApplyError {
-        if *self.stage.borrow() >= Stage::Stopping && self.plan.is_guarded() {
-            ApplyError::Interrupted
-        } else {
-            error
-        }
-    }
-
-    async fn verify_unless_superseded(
-        &self,
-        spec: &CommandSpec,
-        terms: &TrialTerms,
-    ) -> Result<(), ApplyError> {
-        let mut outer = self.stage.clone();
-        // A stage of its own also terminates a run that hangs.
-        let stage = watch::Sender::new(*outer.borrow_and_update());
-        let mut verifying = pin!(self.verify(spec, stage.subscribe()));
-        let mut superseded = pin!(terms.wait_for_other_files());
-        loop {
-            tokio::select! {
-                result = &mut verifying => return result,
-                Ok(()) = outer.changed() => {
-                    stage.send_replace(*outer.borrow());
-                }
-                () = &mut superseded => break,
-            }
-        }
-        stage.send_replace(Stage::Terminating);
-        let _ = verifying.await;
-        Err(ApplyError::Superseded)
-    }
-
-    async fn verify(
-        &self,
-        spec: &CommandSpec,
-        mut stage: watch::Receiver<Stage>,
-    ) -> Result<(), ApplyError> {
-        let (started, limit) = (Instant::now(), spec.timeout.unwrap_or_default());
-        let left = || limit.saturating_sub(started.elapsed());
-        let mut last = None;
-        while !left().is_zero() {
-            let spec = CommandSpec {
-                timeout: Some(left()),
-                ..spec.clone()
-            };
-            let outcome = self.execute_until(Arc::new(spec), stage.clone()).await;
-            if outcome.is_success() {
-                return Ok(());
-            }
-            // A run that the deadline has cut short says less than the one before it.
-            if !matches!(outcome, Outcome::TimedOut(_)) {
-                last = Some((outcome, self.output.take()));
-            }
-            let stopping = stage.wait_for(|stage| *stage >= Stage::Stopping);
-            if timeout(VERIFY_EVERY.min(left()), stopping).await.is_ok() {
-                return Err(ApplyError::Interrupted);
-            }
-        }
-        let cut_short = (Outcome::TimedOut(limit), self.output.take());
-        let (outcome, output) = last.unwrap_or(cut_short);
-        self.output.push(output.as_bytes());
-        Err(ApplyError::Verify(limit, outcome))
-    }
-
-    /// Repeats `verify` until it fails, or has passed once after the wait.
-    async fn keep_verifying(&self, mut is_over: watch::Receiver<bool>) -> Result<(), ApplyError> {
-        let Some(spec) = self.plan.verify.clone().map(Arc::new) else {
-            return Ok(());
-        };
-        let started = Instant::now();
-        loop {
-            let is_last = timeout(VERIFY_EVERY, is_over.wait_for(|is_over| *is_over))
-                .await
-                .is_ok();
-            let outcome = self.execute(Arc::clone(&spec)).await;
-            if !outcome.is_success() {
-                return Err(
-                    self.unless_stopping(ApplyError::Relapse(started.elapsed().as_secs(), outcome))
-                );
-            }
-            if is_last {
-                return Ok(());
-            }
-        }
+    fn is_stopping(&self) -> bool {
+        *self.stage.borrow() >= Stage::Stopping
     }
 }

@@ -15,11 +15,11 @@ use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
 use super::plan::{FilePlan, StatePlan};
 use super::prepare::{PrepareError, Prepared};
 use super::record::{RecordFile, RenderRecord};
+use super::withheld::Withheld;
 use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, elsewhere};
-use crate::agent::services::NotBack;
 use crate::client::Client;
 
 /// The plan, client and state with which a hook changes its host.
@@ -47,8 +47,9 @@ pub(super) struct TrialRecovery {
     pub(super) unsaved: Option<FileSet>,
     /// The replaced files. While they are open, their blocks are reserved for the rollback.
     pub(super) replaced: Vec<File>,
-    /// Whether the last rollback has only lacked an announcement, for example without a quorum.
-    pub(super) lacks_return: bool,
+    /// Whether the command of the last rollback has succeeded, so that its service may only be slow to start.
+    pub(super) has_run_rollback: bool,
+    pub(super) withheld: Withheld,
 }
 
 /// A state whose new files are written and checked.
@@ -98,8 +99,11 @@ pub(super) enum ApplyError {
     /// The seconds for which `verify` had passed, and its result then.
     #[error("verify passed for only {0} s: then it {1}")]
     Relapse(u64, Outcome),
-    #[error("{0}")]
-    Return(NotBack),
+    #[error("not announced again: {0}")]
+    Return(String),
+    /// The services could not be withdrawn, for this reason.
+    #[error("postponed: {0}")]
+    Postponed(String),
     #[error("stopped waiting for the service, since the keys give other files")]
     Superseded,
     /// The hook was stopped before the files had passed.
@@ -118,9 +122,12 @@ impl ApplyError {
             Self::Prepare(error) if matches!(**error, PrepareError::MissingKey(_)) => {
                 String::from("template not rendered: its source-key has no value")
             }
-            Self::Prepare(_) => String::from("template not rendered"),
+            Self::Prepare(error) => match error.fail_message() {
+                Some(message) => format!("template: {message}"),
+                None => String::from("template not rendered"),
+            },
             Self::Write(error) => format!("file not written: {error}"),
-            Self::Record(..) | Self::Superseded => self.to_string(),
+            Self::Record(..) | Self::Postponed(_) | Self::Superseded => self.to_string(),
             Self::Relapse(seconds, outcome) => format!(
                 "verify: {} after passing for {seconds} s",
                 outcome.summary()
@@ -145,6 +152,7 @@ impl ApplyError {
             Self::Verify(..) | Self::Superseded => ("verify", true),
             Self::Relapse(..) => ("hold", true),
             Self::Return(_) => ("return", false),
+            Self::Postponed(_) => ("withdraw", false),
         };
         if !has_output {
             output.take();
@@ -181,6 +189,7 @@ impl ApplyError {
             | Self::Held(_)
             | Self::Record(..)
             | Self::Return(_)
+            | Self::Postponed(_)
             | Self::Superseded
             | Self::Interrupted
             | Self::Lost(_) => 1,
@@ -360,31 +369,22 @@ impl Attempt {
         Ok(())
     }
 
-    pub(super) async fn run_command(&self) -> Result<(), ApplyError> {
-        let spec = &self.plan.spec;
-        let outcome = self.execute(Arc::clone(spec)).await;
-        if outcome.is_success() {
-            return Ok(());
-        }
-        Err(ApplyError::Command(spec.name(), outcome))
-    }
-
     pub(super) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
-        self.execute_until(spec, self.stage.clone()).await
+        Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
     }
 
-    pub(super) async fn execute_until(
-        &self,
-        spec: Arc<CommandSpec>,
-        stage: watch::Receiver<Stage>,
-    ) -> Outcome {
+    /// Discards the output of the last command, and returns the input of the next one.
+    pub(super) fn begin_input(&self) -> Input {
         self.output.take();
-        let input = Input {
+        Input {
             tail: self.plan.at_once.map(|_| self.output.clone()),
             context: self.context.clone(),
             ..Input::default()
-        };
-        Box::pin(command::run(spec, input, stage)).await
+        }
+    }
+
+    pub(super) fn log(&self, text: &str) {
+        (self.print)(Some(&self.plan.name), text);
     }
 
     pub(super) async fn save(&self) -> Result<(), ApplyError> {

@@ -2,11 +2,11 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use super::digest::digest;
 use super::plan::StatePlan;
+use crate::agent::hook::lock_file;
 
 /// A file that cannot be claimed.
 #[derive(Debug, thiserror::Error)]
@@ -36,13 +36,7 @@ pub(super) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
 }
 
 fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {
-    let file = File::options()
-        .append(true)
-        .create(true)
-        .mode(0o600)
-        .open(path);
-    let mut file = file.map_err(TryLockError::Error)?;
-    file.try_lock()?;
+    let mut file = lock_file::lock(path)?;
     // The name is only for the message of another hook.
     let _ = file
         .set_len(0)

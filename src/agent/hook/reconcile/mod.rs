@@ -6,6 +6,7 @@
 //!
 //! `guard` carries out what `rollout::Machine` decides, with the steps of `trial` and `activate`, and the last good files of `good`. A hook with
 //! `verify`, `on-failure: rollback` or `rollout` is guarded: it also stores its progress. `registration` leaves the rollouts of removed hooks.
+//! `activate` drives a `rollout::turn::Turn`, with its `observer`, its `process` and the `withheld` services.
 //!
 //! `state` reads several keys from one state, and `host` is the variable of that name.
 //! `ansible` has further filters, `trace` names the key in an error, and `lint` has the warnings of `hook check`.
@@ -23,12 +24,14 @@ mod guard;
 mod host;
 mod lint;
 pub(super) mod memory;
+mod observer;
 mod origin;
 mod output;
 pub(super) mod pattern;
 mod plan;
 mod prepare;
 mod preview;
+mod process;
 pub(super) mod quote;
 pub(super) mod readers;
 mod record;
@@ -43,6 +46,7 @@ pub(super) mod text;
 pub(super) mod trace;
 pub(super) mod tree;
 mod trial;
+mod withheld;
 
 pub(crate) use claim::ClaimError;
 pub(super) use feed::Feeds;

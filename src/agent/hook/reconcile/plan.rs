@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::digest::digest;
 use super::host::HostVariable;
@@ -99,6 +100,7 @@ impl StatePlan {
             files: files.collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {
                 words: words.iter().map(OsString::from).collect(),
+                timeout: hook.turn.verify_timeout.or(spec.timeout),
                 ..spec.clone()
             }),
             spec: Arc::new(spec),
@@ -125,6 +127,33 @@ impl StatePlan {
     /// Returns whether it has `verify`, `on-failure: rollback` or `rollout`.
     pub(super) fn is_guarded(&self) -> bool {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
+    }
+
+    /// Returns whether announcers wait until it has applied the changes of their keys.
+    pub(crate) fn is_follower(&self) -> bool {
+        self.at_once.is_none() && self.hook.turn.may_follow
+    }
+
+    /// Returns the names in `services`, which only count with `rollout`.
+    pub(crate) fn named_services(&self) -> &[String] {
+        match &self.hook.turn.services {
+            Some(names) if self.at_once.is_some() => names,
+            Some(_) | None => &[],
+        }
+    }
+
+    /// Returns whether its services are announced only after `verify` has passed.
+    pub(super) fn withholds(&self) -> bool {
+        self.hook.turn.withdraws && !self.named_services().is_empty()
+    }
+
+    /// Returns the time for `verify` to pass, and for the services to return.
+    pub(super) fn verify_timeout(&self) -> Duration {
+        self.hook
+            .turn
+            .verify_timeout
+            .or(self.spec.timeout)
+            .unwrap_or_default()
     }
 
     /// Returns the settings that the decisions of a guarded hook depend on.
@@ -191,6 +220,16 @@ impl StatePlan {
                     .map(|hold| hold.as_millis().to_string()),
             );
         parts.extend(settings.map(String::into_bytes));
+
+        let turn = &self.hook.turn;
+        if let Some(limit) = turn.verify_timeout {
+            parts.push(format!("verify-timeout={}", limit.as_millis()).into_bytes());
+        }
+        if let Some(names) = &turn.services {
+            parts.push(
+                format!("services={} withdraw={}", names.join(","), turn.withdraws).into_bytes(),
+            );
+        }
         digest(parts.iter().map(Vec::as_slice))
     }
 
@@ -242,7 +281,12 @@ impl StatePlan {
 
     /// Returns warnings about what is valid, but will probably not work.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let useless = self
+            .hook
+            .turn
+            .list_warnings(self.at_once.is_some(), self.verify.is_some());
+        let mut warnings: Vec<String> = useless.into_iter().map(String::from).collect();
+
         if self.at_once.is_some() && self.follows_services() {
             warnings.push(BALANCER_WARNING.to_owned());
         }

@@ -95,16 +95,31 @@ impl Attempt {
                     .collect();
             }
         }
-        self.recovery.lacks_return = false;
+
+        // Do not restart a service that has outlived a stop of the hook. The command may have caused that stop, as by a reboot.
+        let is_resumed =
+            has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
+        let mut activation = self.withdraw(terms, is_resumed).await?;
+
+        self.recovery.has_run_rollback = false;
         change.is_forced = self.plan.is_guarded();
         self.replace(&mut change).await?;
         self.print_lines();
+
         // Read before the command, during which other programs may change them.
         let files = self.capture().await?;
         let is_due = self.record.is_command_pending;
         if is_due {
-            self.activate_once(tried, has_run, terms).await?;
+            let result = self.activate(&mut activation).await;
+            let can_resume = activation.is_after_command() && activation.turn.has_return();
+            if matches!(result, Err(ApplyError::Interrupted)) && can_resume {
+                self.record.holding = Some(tried);
+                // Ignore an error, because the command then only runs again.
+                let _ = self.save().await;
+            }
+            result?;
         }
+
         match self.pass(change, files).await {
             // The service is healthy, so the guard repeats only the save.
             Err(error) if self.plan.is_guarded() => {
@@ -190,15 +205,26 @@ impl Attempt {
             // A full disk must not keep the good files from being restored.
             let _ = self.save().await;
         }
-        let result = if self.recovery.lacks_return {
-            self.wait_for_service(terms).await
-        } else {
+
+        // Repeat a failed command in any case, because a service that passes may still be using the failed files.
+        let is_resumed = self.recovery.has_run_rollback
+            && !self.lacks_good_files().await
+            && self.has_recovered().await;
+        let mut activation = self.withdraw(terms, is_resumed).await?;
+        if !is_resumed {
+            self.recovery.has_run_rollback = false;
             self.restore().await?;
-            self.activate(terms).await
-        };
-        self.recovery.lacks_return =
-            matches!(result, Err(ApplyError::Return(_))) && self.plan.verify.is_some();
+        }
+
+        let result = self.activate(&mut activation).await;
+        self.recovery.has_run_rollback = result.is_err() && activation.is_after_command();
         result.map(|()| self.record.end_command())
+    }
+
+    /// Runs the command and `verify` with the files that are in place.
+    pub(super) async fn restart(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
+        let mut activation = self.withdraw(terms, false).await?;
+        self.activate(&mut activation).await
     }
 
     /// Updates the variables of the commands, since the members may have changed.

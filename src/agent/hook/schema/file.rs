@@ -7,6 +7,7 @@ use super::field::{self, Expected, OnFailure, Reader};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{HOOK_KEYS, names};
 use super::template::{self, Template, TemplateText};
+use super::turn::{self, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::config::nearest::nearest;
@@ -18,7 +19,7 @@ use crate::yaml::read::read_first;
 const UNKNOWN_KEYS_MAX: usize = 20;
 
 /// A hook as its file describes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Hook {
     pub(crate) api: Api,
     /// The key to watch, without a trailing slash. A v2 key has a leading one.
@@ -53,6 +54,68 @@ pub struct Hook {
     pub(crate) wait: Wait,
     /// Warnings about valid settings that are probably mistakes.
     pub(crate) warnings: Vec<&'static str>,
+    pub(crate) turn: TurnSettings,
+}
+
+/// The cluster knows a hook's file by the digest of this text. Settings that were added after 0.3.0 appear only if they are
+/// used, because an upgrade would otherwise look like an edit, which ends a halt.
+impl fmt::Debug for Hook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            api,
+            key,
+            more_keys,
+            recursive,
+            words,
+            user,
+            environment,
+            timeout,
+            debounce,
+            initial,
+            json,
+            retries,
+            stops,
+            rolls_back,
+            verify,
+            healthy_for,
+            at_once,
+            concurrency,
+            templates,
+            once,
+            wait,
+            warnings,
+            turn,
+        } = self;
+
+        let mut text = f.debug_struct("Hook");
+        text.field("api", api)
+            .field("key", key)
+            .field("more_keys", more_keys)
+            .field("recursive", recursive)
+            .field("words", words)
+            .field("user", user)
+            .field("environment", environment)
+            .field("timeout", timeout)
+            .field("debounce", debounce)
+            .field("initial", initial)
+            .field("json", json)
+            .field("retries", retries)
+            .field("stops", stops)
+            .field("rolls_back", rolls_back)
+            .field("verify", verify)
+            .field("healthy_for", healthy_for)
+            .field("at_once", at_once)
+            .field("concurrency", concurrency)
+            .field("templates", templates)
+            .field("once", once)
+            .field("wait", wait)
+            .field("warnings", warnings);
+
+        if *turn != TurnSettings::default() {
+            text.field("turn", turn);
+        }
+        text.finish()
+    }
 }
 
 impl Hook {
@@ -337,6 +400,19 @@ impl Fields<'_> {
             once,
             wait: self.optional("wait", field::wait).unwrap_or_default(),
             warnings: find_warnings(self.mapping),
+            turn: self.read_turn(),
+        }
+    }
+
+    fn read_turn(&mut self) -> TurnSettings {
+        TurnSettings {
+            services: self.optional("services", turn::services),
+            withdraws: self.switch("withdraw", true),
+            verify_timeout: self.optional("verify-timeout", field::seconds),
+            may_follow: self.switch("follower", true),
+            show_output: self
+                .optional("show-output", turn::show_output)
+                .unwrap_or_default(),
         }
     }
 

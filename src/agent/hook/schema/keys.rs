@@ -76,11 +76,21 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         command runs once if any file has changed."),
     default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
     example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
-        the timeout."),
+        verify-timeout."),
+    example(State, "verify-timeout", Number, "15", "Time for verify to pass, and for the services to be announced again, in \
+        seconds or with a unit (default: timeout)."),
     example(State, "healthy-for", Number, "10", "Time for which verify must keep passing, in seconds or with a unit (default: \
         0; with rollout, 10 until one host has passed with the same files)."),
     example(State, "rollout", Group(ROLLOUT_KEYS), "{at-once: 1}", "Take turns with the hosts whose hooks have the same name and \
         key: at most at-once of them are changing or broken."),
+    example(State, "services", Texts, "[web]", "Services that a turn affects, each by its unit or by the NAME in \
+        /services/NAME; [] for none (default: all that the host announces)."),
+    default(State, "withdraw", Switch, "true", "Withdraw the services named in services before the command, and announce them \
+        again after verify has passed."),
+    default(State, "show-output", Text, "root", "Users who see the output of a failed turn on other hosts: root, readers (of the \
+        hook's keys) or none."),
+    default(State, "follower", Switch, "true", "Without rollout, make turns, drains and reboots wait until this hook has applied \
+        the announcements that it watches."),
     default(State, "wait", Group(WAIT_KEYS), "{min: 1, max: 10}", "Time without further changes before the hook acts (min), and \
         the longest delay after a change (max), in seconds or with a unit."),
 ];

@@ -5,3 +5,4 @@ pub(super) mod field;
 pub(super) mod file;
 pub(super) mod keys;
 pub(super) mod template;
+pub(super) mod turn;

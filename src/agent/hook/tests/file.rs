@@ -239,3 +239,63 @@ proptest::proptest! {
         let _ = parse(&text);
     }
 }
+
+const STATE_HOOK: &str = "key: /a\nonce: true\ncommand: [x]\n";
+
+#[test]
+fn the_text_of_a_digest_is_that_of_0_3_0_unless_a_later_key_is_used() {
+    let released = "Hook { api: V2, key: \"/a\", more_keys: [], recursive: true, words: [\"x\"], user: None, environment: [], \
+        timeout: None, debounce: 0ns, initial: false, json: false, retries: 0, stops: false, rolls_back: false, verify: None, \
+        healthy_for: None, at_once: None, concurrency: 1, templates: [], once: true, wait: Wait { min: 1s, max: 10s }, warnings: [] }";
+    let describe = |line: &str| {
+        format!(
+            "{:?}",
+            parse(&format!("{STATE_HOOK}{line}")).expect("a hook")
+        )
+    };
+
+    assert_eq!(describe(""), released);
+    assert_ne!(describe("services: []"), released);
+    assert_eq!(
+        describe("services: [a, b]"),
+        describe("services: [b, a, b]")
+    );
+}
+
+#[test]
+fn an_invalid_setting_of_a_turn_names_what_is_expected() {
+    for (line, expected) in [
+        ("services: web", "such as [web]"),
+        ("services:", "[] for none"),
+        ("services: [/services/web]", "no key or pattern"),
+        ("services: [web api]", "the name of a unit"),
+        ("verify-timeout: 0", "above 0"),
+        ("show-output: false", "root, readers or none"),
+    ] {
+        let found = problems(&format!("{STATE_HOOK}{line}"));
+        assert!(found[0].contains(expected), "{found:?}");
+    }
+}
+
+#[test]
+fn a_setting_without_an_effect_gets_a_warning() {
+    for (line, without_rollout, with_rollout) in [
+        ("services: [web]", 1, 0),
+        ("withdraw: false", 1, 1),
+        ("verify-timeout: 5", 1, 0),
+        ("follower: false", 0, 1),
+        ("show-output: none", 1, 0),
+    ] {
+        let turn = parse(&format!("{STATE_HOOK}{line}")).expect("a hook").turn;
+        assert_eq!(
+            turn.list_warnings(false, false).len(),
+            without_rollout,
+            "{line}"
+        );
+        assert_eq!(
+            turn.list_warnings(true, false).len(),
+            with_rollout,
+            "{line}"
+        );
+    }
+}

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Status;
 use super::timer::Timer;
-use crate::fleet::rollout::{HookFacts, Obstacle, Phase, Request, RolloutStep, TurnNews, View};
+use crate::fleet::rollout::{
+    HookFacts, ListedBlocker, Obstacle, Phase, Request, RolloutStep, TurnNews, View,
+};
 
 /// The longest wait for a host that goes first. It may be down.
 pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
@@ -93,6 +95,8 @@ pub(crate) enum Outcome {
     Untouched(String),
     /// The same, by a fault of the host, such as a full disk.
     Unable(String),
+    /// The services could not be withdrawn, for this reason, and nothing was touched. That is never the change's fault.
+    Postponed(String),
     Failed(String),
     /// It was given up for another target, which follows in the same turn.
     Superseded,
@@ -126,6 +130,8 @@ pub(crate) struct Machine {
     reported: Option<(RolloutStep, Instant)>,
     /// The refusal of the last request for a turn, and since when it has been of this kind.
     obstacle: Option<(Obstacle, Instant)>,
+    /// The cause of that refusal, from cluster version 6 on.
+    blocker: Option<ListedBlocker>,
     /// The error of the last request.
     error: Option<String>,
     saving: Timer,
@@ -175,6 +181,7 @@ impl Machine {
             sent: None,
             reported: None,
             obstacle: None,
+            blocker: None,
             error: None,
             saving: Timer::default(),
             sending: Timer::default(),
@@ -397,6 +404,13 @@ impl Machine {
                 return;
             }
             Outcome::Superseded => return,
+            Outcome::Postponed(reason) => {
+                // Keep the turn if an earlier change is unfinished.
+                if before.unfinished().is_none() {
+                    self.inability = Some(reason);
+                }
+                self.progress = before;
+            }
             Outcome::Unable(reason) if before.unfinished().is_none() && self.news.is_some() => {
                 (self.progress, self.inability) = (before, Some(reason));
             }

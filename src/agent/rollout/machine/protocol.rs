@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::{Action, Machine, PRECEDENCE_MAX, Progress, REPORT_INTERVAL, Target, Timer};
 use crate::fleet::rollout::{
-    Condition, HookFacts, Obstacle, Phase, QueuePlace, REASON_MAX, Request, Response, RolloutStep,
-    TurnNews, Verdict, View,
+    Condition, HookFacts, ListedBlocker, Obstacle, Phase, QueuePlace, REASON_MAX, Request,
+    Response, RolloutStep, TurnNews, Verdict, View,
 };
 
 /// The interval at which a host asks if no watch would tell it of its turn. Such a request writes nothing.
@@ -31,6 +31,33 @@ impl Machine {
     /// Returns the last news; none before the first response, and below cluster version 5.
     pub(crate) fn news(&self) -> Option<&TurnNews> {
         self.news.as_ref()
+    }
+
+    /// Returns the cause of the wait for a turn; none below cluster version 6.
+    pub(crate) fn blocker(&self) -> Option<&ListedBlocker> {
+        self.obstacle.as_ref().and(self.blocker.as_ref())
+    }
+
+    /// Returns the request that asks again for the turn of the running change. The machine does not need the response.
+    pub(crate) fn to_confirmation(&self) -> Option<Request> {
+        let (Progress::Changing(attempt), Some(before)) = (&self.progress, &self.before) else {
+            return None;
+        };
+
+        Some(Request {
+            seen: self.seen,
+            at_once: self.options.at_once?,
+            recursive: self.options.recursive,
+            step: RolloutStep::Ask {
+                view: attempt.view.clone(),
+                condition: Condition::Unfinished,
+                is_retry: before.unfinished().is_some_and(|earlier| {
+                    !earlier.can_roll_back && earlier.view.has_values_of(&attempt.view)
+                }),
+                is_overdue: false,
+            },
+            hook: Some(self.facts.clone()),
+        })
     }
 
     /// Returns whether an operator has drained the host.
@@ -207,7 +234,7 @@ impl Machine {
             revision,
             verdict,
             news,
-            ..
+            blocker,
         } = match response {
             Ok(response) => response,
             Err(error) => {
@@ -246,7 +273,10 @@ impl Machine {
                 }
                 self.reported = Some((step, now + REPORT_INTERVAL));
             }
-            Verdict::Wait(obstacle) => self.wait_for(obstacle, now),
+            Verdict::Wait(obstacle) => {
+                self.blocker = blocker;
+                self.wait_for(obstacle, now);
+            }
         }
         self.sending = Timer::default();
     }

@@ -104,6 +104,8 @@ impl Guard {
     /// Follows the renderings until the shutdown, or a failure that stops the hook. Returns the exit code.
     pub(super) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
         let (mut stage, mut targets) = (self.attempt.stage.clone(), self.targets.clone());
+        self.attempt.inherit_lease();
+
         loop {
             if let Some(news) = self.machine.news() {
                 self.probe
@@ -121,6 +123,8 @@ impl Guard {
                 self.machine.undo_interrupted();
             }
             Box::pin(self.repair()).await;
+            self.attempt.release_unless_pending();
+
             let mut action = self.machine.next(Instant::now());
             if matches!(&action, Action::Send(request) if matches!(request.step, RolloutStep::Ask { .. }))
             {
@@ -166,6 +170,7 @@ impl Guard {
                     _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => {}
                 },
                 Action::Send(_) | Action::Apply | Action::RollBack | Action::Wait(_) => {
+                    self.attempt.abandon_lease();
                     return self.code.unwrap_or(0);
                 }
             }
@@ -262,8 +267,10 @@ impl Guard {
         self.begin();
         self.own_writes.send_replace(None);
         let is_guarded = self.attempt.plan.is_guarded();
-        let terms = self.open_trial().await;
-        let result = self.attempt.try_state(prepared, &terms).await;
+        let result = match self.open_trial().await {
+            Ok(terms) => self.attempt.try_state(prepared, &terms).await,
+            Err(error) => Err(error),
+        };
         let has_written = matches!(result, Ok(true)) || self.attempt.record.is_command_pending;
         let written = has_written.then(|| self.attempt.plan.signature_of_files());
         self.own_writes
@@ -285,6 +292,12 @@ impl Guard {
                 self.print(&error.to_string());
                 Outcome::Superseded
             }
+            Err(error @ ApplyError::Postponed(_)) => {
+                if !self.attempt.record.is_command_pending {
+                    self.attempt.record.services.clear();
+                }
+                Outcome::Postponed(self.fail(&error))
+            }
             Err(error) => self.fail_change(&error),
         };
         self.update(|status| status.running_since = None);
@@ -298,7 +311,7 @@ impl Guard {
         if self.attempt.plan.stops && !matches!(error, ApplyError::Held(_)) {
             self.code = Some(error.code());
         }
-        self.turn.failure = error.explain(&self.attempt.output);
+        self.turn.failure = Some(error.explain(&self.attempt.output));
         let reason = self.fail(error);
         if self.attempt.record.is_command_pending {
             return Outcome::Failed(reason);

@@ -3,7 +3,6 @@
 use super::Guard;
 use crate::agent::hook::reconcile::apply::ApplyError;
 use crate::agent::rollout::Status;
-use crate::agent::services::list_announced;
 use crate::fleet::rollout::Obstacle;
 
 impl Guard {
@@ -49,11 +48,11 @@ impl Guard {
         let was_lost_at_start = std::mem::take(&mut self.began_without_files);
         let is_down = match self.attempt.probe_service().await {
             Some(passes) => !passes,
-            None => was_lost_at_start && list_announced(&self.attempt.client).await.is_empty(),
+            None => was_lost_at_start && !self.has_announced_service().await,
         };
         if is_down && !self.machine.is_drained() {
             self.begin();
-            let result = self.attempt.activate(&self.to_terms()).await;
+            let result = self.attempt.restart(&self.to_terms()).await;
             self.update(|status| status.running_since = None);
             result?;
             self.owes_command = false;

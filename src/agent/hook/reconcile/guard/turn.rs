@@ -1,5 +1,6 @@
 //! The parts of a hook with `rollout`: its steps and its watch, and what it must know before a turn.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -7,14 +8,20 @@ use tokio::time::{sleep_until, timeout};
 
 use super::Guard;
 use crate::agent::hook::reconcile::activate::TrialTerms;
+use crate::agent::hook::reconcile::apply::ApplyError;
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::prepare::{Prepared, SourceCheck, look_up_host, prepare};
 use crate::agent::hook::reconcile::registration::{REQUEST_TIMEOUT, Registration};
 use crate::agent::hook::reconcile::rewind::read_past;
+use crate::agent::hook::schema::turn::ShowOutput;
 use crate::agent::rollout::Status;
-use crate::agent::services::list_announced;
+use crate::agent::services::{
+    list_announced, list_reported, read_complete_report, warn_of_unknown_names,
+};
 use crate::client::Fault;
-use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
+use crate::client::report::read_own_report;
+use crate::fleet::report::StepOutput;
+use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews, View};
 
 /// The longest wait for a response that delays a rollback.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,7 +56,9 @@ pub(super) struct TurnContext {
     pub(super) liveness: ServiceLiveness,
     surveyed_at: Option<Instant>,
     /// The step at which the last change has failed, and its output.
-    pub(super) failure: (&'static str, String),
+    pub(super) failure: Option<(&'static str, String)>,
+    /// Whether `verify` failed already before the last change, on a host that had lost some of its services.
+    was_failing: bool,
     /// The halted rendering, while a new host applies the last state that passed instead.
     pub(super) deferred: Option<Prepared>,
     /// Whether that state could not be read.
@@ -87,6 +96,7 @@ impl Guard {
                 self.turn.sources.confirmed
             },
             has_never_passed: self.attempt.record.has_never_passed(),
+            affected: self.attempt.plan.hook.turn.services.clone(),
             ..HookFacts::default()
         }
     }
@@ -97,6 +107,13 @@ impl Guard {
         let present = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         let present = present.filter(|_| has_rule || self.registration.is_none());
         TrialTerms {
+            is_rollback: true,
+            granted: self
+                .machine
+                .news()
+                .and_then(|news| news.terms.clone())
+                .unwrap_or_default(),
+            confirmation: None,
             hold: Duration::ZERO,
             is_exclusive: has_rule,
             renderings: present.map(|one| (self.targets.clone(), one.digest.clone())),
@@ -104,21 +121,84 @@ impl Guard {
     }
 
     /// Notes the services that must return after a change, and returns its terms.
-    pub(super) async fn open_trial(&mut self) -> TrialTerms {
-        let mut default = Duration::ZERO;
-        if let Some(news) = self.machine.news() {
-            let services = &mut self.attempt.record.services;
-            services.extend(list_announced(&self.attempt.client).await);
-            services.sort();
-            services.dedup();
-            if !news.skips_hold && (self.attempt.plan.verify.is_some() || !services.is_empty()) {
-                default = DEFAULT_HOLD;
+    pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
+        let terms = self.to_terms();
+
+        let mut default_hold = Duration::ZERO;
+        if let Some(skips_hold) = self.machine.news().map(|news| news.skips_hold) {
+            let must_withdraw =
+                self.attempt.plan.withholds() && !terms.granted.replaceable.is_empty();
+            self.note_services(must_withdraw).await?;
+
+            let can_relapse =
+                self.attempt.plan.verify.is_some() || !self.attempt.record.services.is_empty();
+            if can_relapse && !skips_hold {
+                default_hold = DEFAULT_HOLD;
             }
         }
-        TrialTerms {
-            hold: self.attempt.plan.hook.healthy_for.unwrap_or(default),
-            ..self.to_terms()
+
+        // Keep the result from before the first attempt, which may itself have broken the service.
+        if !self.attempt.record.is_command_pending {
+            self.turn.was_failing =
+                terms.granted.is_degraded && self.attempt.probe_service().await == Some(false);
         }
+
+        let group = self
+            .registration
+            .as_ref()
+            .map(|registration| registration.group.clone());
+        Ok(TrialTerms {
+            is_rollback: false,
+            hold: self.attempt.plan.hook.healthy_for.unwrap_or(default_hold),
+            confirmation: group.zip(self.machine.to_confirmation()),
+            ..terms
+        })
+    }
+
+    /// Adds the affected services that are announced now to those that an unfinished change owes.
+    async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
+        let plan = &self.attempt.plan;
+        let report = match read_complete_report(&self.attempt.client).await {
+            Ok(report) => report,
+            Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
+                return Err(ApplyError::Postponed(format!(
+                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
+                )));
+            }
+            Err(error) => {
+                if !plan.named_services().is_empty() {
+                    self.print(&format!(
+                        "warning: cannot withdraw the services, or wait for their return: {error}"
+                    ));
+                }
+                return Ok(());
+            }
+        };
+
+        let announcers = &report.items.services;
+        for warning in warn_of_unknown_names(plan.named_services(), announcers).await {
+            self.print(&format!("warning: {warning}"));
+        }
+
+        let services = &mut self.attempt.record.services;
+        services.extend(list_reported(&report));
+        services
+            .retain(|service| service.is_affected(plan.hook.turn.services.as_deref(), announcers));
+        services.sort();
+        services.dedup();
+        Ok(())
+    }
+
+    /// Returns whether this host announces a service that the hook affects.
+    pub(super) async fn has_announced_service(&self) -> bool {
+        let Ok(report) = read_complete_report(&self.attempt.client).await else {
+            return false;
+        };
+
+        let names = self.attempt.plan.hook.turn.services.as_deref();
+        list_reported(&report)
+            .iter()
+            .any(|service| service.is_affected(names, &report.items.services))
     }
 
     /// Returns whether a first run must look at its service before it asks.
@@ -139,7 +219,7 @@ impl Guard {
             || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(own)) if !own.has_rule);
         if has_rule {
             let passes = attempt.probe_service().await;
-            if passes == Some(true) || !list_announced(&attempt.client).await.is_empty() {
+            if passes == Some(true) || self.has_announced_service().await {
                 self.turn.liveness = ServiceLiveness::Live;
             } else if attempt.record.had_other_key
                 || passes.is_none() && attempt.plan.verify.is_some()
@@ -185,10 +265,7 @@ impl Guard {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|one| one.key).collect();
             }
-            RolloutStep::Failed { .. } => {
-                let (step, output) = self.turn.failure.clone();
-                (facts.failed_step, facts.output) = (step.to_owned(), output);
-            }
+            RolloutStep::Failed { view, .. } => self.describe_failure(view, facts),
             RolloutStep::Applied { view }
                 if self.turn.sources.is_outdated
                     && !facts.has_held
@@ -201,7 +278,16 @@ impl Guard {
                     ),
                 };
             }
-            RolloutStep::Applied { .. } | RolloutStep::Unable { .. } | RolloutStep::Leave => {}
+            RolloutStep::Applied { .. } => {
+                // Do not wait for a starting daemon, because this step is repeated.
+                if let Ok(report) = read_own_report(&self.attempt.client).await {
+                    facts.services = list_reported(&report)
+                        .into_iter()
+                        .map(|service| service.key)
+                        .collect();
+                }
+            }
+            RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }
         self.send(&request).await;
         if is_ask
@@ -212,6 +298,29 @@ impl Guard {
         {
             Box::pin(self.fall_back()).await;
         }
+    }
+
+    /// Adds the details of the last failure to a step, and its output to the report of this host.
+    fn describe_failure(&self, view: &View, facts: &mut HookFacts) {
+        // A restarted hook no longer has them, so the cluster keeps those that it was sent before.
+        let Some((step, text)) = &self.turn.failure else {
+            return;
+        };
+
+        let audience = self.attempt.plan.hook.turn.show_output;
+        let mut output = StepOutput {
+            state: view.state.clone(),
+            text: String::new(),
+            is_for_readers: audience == ShowOutput::Readers,
+        };
+        if audience != ShowOutput::Nobody {
+            output.text.clone_from(text);
+        }
+
+        facts.failed_step = String::from(*step);
+        facts.was_failing = self.turn.was_failing;
+        facts.step_output = Some(output.clone());
+        self.update(|status| status.output = Some(output));
     }
 
     async fn send(&mut self, request: &Request) {

@@ -1,0 +1,86 @@
+//! Lock files that only their owner can open. `flock` needs no more than read access, so any reader could block a hook.
+
+use std::fs::{self, File, Metadata, TryLockError};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::Path;
+
+/// Locks a file, and creates it if necessary. The lock lasts until the returned file is closed.
+///
+/// # Errors
+///
+/// [`TryLockError::WouldBlock`] if another process has the lock, and otherwise the system's error.
+pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
+    let mut has_replaced = false;
+
+    loop {
+        let opened = File::options()
+            .append(true)
+            .create(true)
+            .mode(0o600)
+            .open(path);
+        let file = opened.map_err(TryLockError::Error)?;
+        let metadata = file.metadata().map_err(TryLockError::Error)?;
+        let locked = file.try_lock();
+
+        // Releases up to 0.3.0 created world-readable files. Replace such a file, because a new mode would not affect
+        // descriptors that are already open. Do so only once, because some file systems ignore modes.
+        let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
+        let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
+
+        // Another process may have replaced the file in the meantime.
+        if !has_file_at(path, &metadata) {
+            continue;
+        }
+        if !must_replace {
+            return locked.map(|()| file);
+        }
+
+        fs::remove_file(path).map_err(TryLockError::Error)?;
+        has_replaced = true;
+    }
+}
+
+fn has_file_at(path: &Path, file: &Metadata) -> bool {
+    fs::metadata(path).is_ok_and(|found| found.dev() == file.dev() && found.ino() == file.ino())
+}
+
+/// Returns whether a file is open for reading, while only the caller has it open for writing, as every hook would.
+fn is_held_by_reader(file: &Metadata) -> bool {
+    let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let processes = list(Path::new("/proc")).filter(|entry| !entry.path().is_symlink());
+
+    // The permissions of a descriptor's link show how it was opened.
+    let (writers, readers): (Vec<Metadata>, Vec<Metadata>) = processes
+        .flat_map(|process| list(&process.path().join("fd")))
+        .filter(|descriptor| has_file_at(&descriptor.path(), file))
+        .filter_map(|descriptor| descriptor.metadata().ok())
+        .partition(|link| link.mode() & 0o200 != 0);
+    writers.len() == 1 && !readers.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn the_lock_of_an_earlier_release_is_respected() {
+        let earlier = tempfile::NamedTempFile::new().expect("a file");
+        let path = earlier.path();
+        fs::set_permissions(path, fs::Permissions::from_mode(0o644)).expect("a mode");
+        let reader = File::open(path).expect("a reader");
+
+        earlier.as_file().lock().expect("the lock");
+        assert!(matches!(lock(path), Err(TryLockError::WouldBlock)));
+
+        earlier.as_file().unlock().expect("a release");
+        let held = lock(path).expect("the lock");
+        assert_eq!(held.metadata().expect("a mode").mode() & 0o777, 0o600);
+        assert!(matches!(lock(path), Err(TryLockError::WouldBlock)));
+        assert!(
+            reader.try_lock().is_ok(),
+            "the reader has only the old file"
+        );
+    }
+}

@@ -1,0 +1,106 @@
+//! The keys of a hook that shape its turns, and its part in the turns of other hosts. Pure.
+
+use std::time::Duration;
+
+use super::field::{Expected, as_name, as_str, expected, require};
+use crate::yaml::node::{Node, Value};
+
+/// The limits of `services`, which the cluster enforces too.
+const SERVICES_MAX: usize = 64;
+const NAME_BYTES_MAX: usize = 255;
+
+/// The values of `services`, `withdraw`, `verify-timeout`, `follower` and `show-output`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TurnSettings {
+    /// The sorted names of the affected services. Without them, all services of the host are affected.
+    pub(crate) services: Option<Vec<String>>,
+    pub(crate) withdraws: bool,
+    pub(crate) verify_timeout: Option<Duration>,
+    pub(crate) may_follow: bool,
+    pub(crate) show_output: ShowOutput,
+}
+
+/// The users who may read the output of a failed step on other hosts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ShowOutput {
+    #[default]
+    Root,
+    Readers,
+    Nobody,
+}
+
+impl Default for TurnSettings {
+    fn default() -> Self {
+        Self {
+            services: None,
+            withdraws: true,
+            verify_timeout: None,
+            may_follow: true,
+            show_output: ShowOutput::default(),
+        }
+    }
+}
+
+impl TurnSettings {
+    /// Returns warnings about settings that have no effect in this hook.
+    pub(crate) fn list_warnings(&self, has_rollout: bool, has_verify: bool) -> Vec<&'static str> {
+        let mut warnings = Vec::new();
+
+        if self.services.is_some() && !has_rollout {
+            warnings
+                .push("`services` has no effect without `rollout`; add `rollout: {at-once: 1}`");
+        }
+        if !self.withdraws && self.services.as_ref().is_none_or(Vec::is_empty) {
+            warnings.push("`withdraw` has no effect, because only the services that `services` names are withdrawn");
+        }
+        if self.verify_timeout.is_some() && !has_verify && !has_rollout {
+            warnings.push("`verify-timeout` has no effect without `verify` or `rollout`; `timeout` limits the command");
+        }
+        if !self.may_follow && has_rollout {
+            warnings.push(
+                "`follower` has no effect, because a hook with `rollout` is never a follower",
+            );
+        }
+        if self.show_output != ShowOutput::Root && !has_rollout {
+            warnings.push("`show-output` has no effect without `rollout`, because the output stays in this host's log");
+        }
+        warnings
+    }
+}
+
+/// Reads the value of `services`.
+pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
+    const NAME: &str =
+        "the name of a unit, or the NAME in /services/NAME, such as web (no key or pattern)";
+
+    let Value::List(items) = &node.value else {
+        return expected("a list of names such as [web], or [] for none", node);
+    };
+    if items.len() > SERVICES_MAX {
+        return expected("at most 64 names", node);
+    }
+
+    let is_forbidden =
+        |letter: char| letter.is_whitespace() || letter.is_control() || "/*?,{".contains(letter);
+    let mut names = Vec::new();
+    for item in items {
+        let name = as_name(item)
+            .filter(|name| name.len() <= NAME_BYTES_MAX && !name.contains(is_forbidden));
+        names.push(require(name, NAME, item)?.to_owned());
+    }
+
+    // Hosts that list the names in another order have the same hook.
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+/// Reads the value of `show-output`.
+pub(super) fn show_output(node: &Node) -> Result<ShowOutput, Expected> {
+    match as_str(node) {
+        Some("root") => Ok(ShowOutput::Root),
+        Some("readers") => Ok(ShowOutput::Readers),
+        Some("none") => Ok(ShowOutput::Nobody),
+        _ => expected("root, readers or none", node),
+    }
+}

@@ -1,0 +1,144 @@
+//! The inputs of a turn: its plan, and what the host observes while it runs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+/// The settings of one change or rollback.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TurnPlan {
+    pub(crate) is_rollback: bool,
+    /// Whether the command has already succeeded with these files, so that the turn begins with `verify`.
+    pub(crate) is_resumed: bool,
+    pub(crate) has_verify: bool,
+    pub(crate) command_timeout: Duration,
+    /// The time that `verify` gets to pass, and that the services get to return after the hold.
+    pub(crate) verify_timeout: Duration,
+    /// The time for which `verify` must keep passing.
+    pub(crate) hold: Duration,
+    /// Whether the hook names its services, and does not have `withdraw: false`.
+    pub(crate) withholds: bool,
+    /// Whether root has allowed the change whatever it takes down.
+    pub(crate) is_overridden: bool,
+    /// The affected services that were announced before the turn.
+    pub(crate) services: Vec<AffectedService>,
+}
+
+/// A service that must return.
+#[derive(Clone, Debug)]
+pub(crate) struct AffectedService {
+    pub(crate) key: String,
+    /// Whether another instance can take its traffic.
+    pub(crate) is_replaceable: bool,
+    /// False if its announcer is too old to be withheld, or if an earlier attempt has already withdrawn it.
+    pub(crate) can_withdraw: bool,
+}
+
+/// The state of the host at one moment.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observation {
+    /// Whether the host's daemon does not respond, so that nothing is known about the services.
+    pub(crate) is_daemon_down: bool,
+    pub(crate) is_cluster_down: bool,
+    /// Whether a key change has altered the rendered files since the turn began.
+    pub(crate) has_newer_files: bool,
+    /// The affected services, by key. One that is left out has no announcer.
+    pub(crate) services: BTreeMap<String, ServiceStatus>,
+}
+
+/// The state of one service and its announcer.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ServiceStatus {
+    pub(crate) announcement: Announcement,
+    /// Whether the last write or removal of its key still waits for the stop delay or a follower.
+    pub(crate) is_settling: bool,
+    /// A follower that has not applied that write or removal.
+    pub(crate) follower: Option<AwaitedFollower>,
+    /// An id that differs for each start of the announcer. Announcers before 0.4.0 have none.
+    pub(crate) run: Option<String>,
+    /// The request that has stopped the announcer, if systemd confirms one.
+    pub(crate) stop: Option<StopRequest>,
+    pub(crate) unit: UnitProgress,
+    pub(crate) is_taken_over: bool,
+}
+
+/// The state of an announcer. Of two announcers of one key, the greater counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Announcement {
+    #[default]
+    NotRunning,
+    Stopping,
+    Announced,
+    /// Only a drain keeps the service out.
+    Drained,
+    /// The service is starting, failing or withheld, as this text says.
+    Absent(String),
+    /// The announcer cannot reach the cluster, so its key may or may not exist.
+    Disconnected,
+}
+
+/// A follower that an announcer waits for.
+#[derive(Clone, Debug)]
+pub(crate) struct AwaitedFollower {
+    /// A phrase such as "the hook nginx on lb1".
+    pub(crate) name: String,
+    /// Whether it is failing. Announcers report that only after the stop delay, and after all other followers have confirmed.
+    pub(crate) is_failing: bool,
+}
+
+/// A deliberate stop of an announcer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StopRequest {
+    Stop,
+    Restart,
+}
+
+/// The state of a service's systemd unit, compared with its state before the command.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum UnitProgress {
+    /// The host has no systemd, or the unit is not known.
+    #[default]
+    Unknown,
+    Starting,
+    Running,
+    /// It has stopped cleanly, and was not started again.
+    Stopped,
+    /// It has stopped with an error, and was not started again.
+    Failed,
+    /// It was started and has then ended, even if systemd has restarted it since.
+    Died,
+}
+
+/// The cause of a wait that counts towards no timeout.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Delay {
+    Daemon,
+    Cluster,
+    Follower(String),
+}
+
+impl Observation {
+    /// Returns the outage that keeps the announcers from working, if there is one.
+    pub(super) fn find_outage(&self) -> Option<Delay> {
+        let is_disconnected =
+            |status: &ServiceStatus| status.announcement == Announcement::Disconnected;
+
+        if self.is_daemon_down {
+            Some(Delay::Daemon)
+        } else if self.is_cluster_down || self.services.values().any(is_disconnected) {
+            Some(Delay::Cluster)
+        } else {
+            None
+        }
+    }
+}
+
+impl fmt::Display for Delay {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Daemon => f.write_str("waiting for the etcd of this host"),
+            Self::Cluster => f.write_str("waiting for the cluster"),
+            Self::Follower(name) => write!(f, "waiting for {name}"),
+        }
+    }
+}

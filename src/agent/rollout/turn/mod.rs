@@ -1,0 +1,571 @@
+//! The decisions within one change or rollback, which enforce rules 5 to 8. The time is a parameter.
+//!
+//! ```text
+//! Withdrawing -> Replacing -> Command -> Verifying -> Returning
+//! |------------ named services are withheld ------|   (the hold runs here)
+//! ```
+//!
+//! The driver calls [`Turn::next`] many times a second, also while the command or `verify` runs.
+
+mod inputs;
+mod service;
+#[cfg(test)]
+mod tests;
+
+use std::time::{Duration, Instant};
+
+pub(crate) use self::inputs::{
+    AffectedService, Announcement, AwaitedFollower, Delay, Observation, ServiceStatus, StopRequest,
+    TurnPlan, UnitProgress,
+};
+use self::service::{ReturnProgress, TrackedService};
+use crate::fleet::rollout::coordinator::rules::Rule;
+use crate::fleet::rollout::{Response, Verdict, to_service_keys};
+
+/// The pause between two runs of `verify`, and between two attempts to confirm the turn.
+const REPEAT_PAUSE: Duration = Duration::from_millis(500);
+
+/// The pause between two runs of `verify` while the announcement waits for it.
+const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
+
+/// The age at which the conditions of a turn are confirmed again during a withdrawal.
+const TERMS_LIFETIME: Duration = Duration::from_secs(5);
+
+/// The time that a connected announcer gets to remove its key.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The time after an outage in which announcers and followers are still catching up.
+const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
+
+/// The longest wait that extends a command or a failing `verify`, or delays a rollback. The change itself may have cut
+/// the host off, and then only the rollback ends the outage.
+const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
+
+/// The time that an announcer normally takes to notice a started service. It counts towards the hold.
+const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
+
+/// The time that a service gets after the hold, before newer files end the wait for it.
+const RETURN_GRACE: Duration = Duration::from_secs(8);
+
+/// The longest wait for the services after a rollback that has passed `verify`.
+const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
+
+/// The next thing to do. Each action but `Wait` and `Terminate` is returned once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TurnAction {
+    Wait,
+    /// Ask for the turn again; then [`Turn::confirmed`].
+    Confirm,
+    /// Replace or restore the files, before the next call.
+    Replace,
+    /// Start the command; then [`Turn::finished`]. A hook without one reports a success.
+    RunCommand,
+    /// Start one run of `verify`; then [`Turn::finished`].
+    Verify,
+    /// Terminate the command or `verify`, which has timed out; then [`Turn::finished`].
+    Terminate,
+    /// Terminate a `verify` that still runs, and stop.
+    End(TurnEnd),
+}
+
+/// The result of a turn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TurnEnd {
+    Passed,
+    /// A rollback has passed `verify`, but a service is missing, as this text says.
+    PassedWithout(String),
+    /// Nothing was touched, for this reason. The change is tried again later.
+    Postponed(String),
+    /// Newer files have ended the wait for the service.
+    Superseded,
+    CommandFailed,
+    VerifyFailed,
+    /// `verify` has failed after passing for this long.
+    Relapsed(Duration),
+    /// A service has died or has not returned, as this text says.
+    NotBack(String),
+}
+
+/// The step that a turn has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TurnPhase {
+    Withdrawing,
+    Replacing,
+    Command,
+    Verifying,
+    Returning,
+}
+
+/// The command, the run of `verify` or the confirmation of the present phase.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    /// The next one may start at this time.
+    Due(Instant),
+    /// It has started when this much of the phase's time was spent.
+    Running(Duration),
+    Succeeded,
+    Failed,
+}
+
+/// The time of the present phase.
+#[derive(Debug, Default)]
+struct PhaseClock {
+    /// The part that counts towards its timeout.
+    spent: Duration,
+    /// The rest.
+    waited: Duration,
+    /// The part that counts towards the hold.
+    held: Duration,
+}
+
+/// One change or rollback on one host.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    plan: TurnPlan,
+    services: Vec<TrackedService>,
+    phase: TurnPhase,
+    task: Task,
+    clock: PhaseClock,
+    /// The time of the last call.
+    now: Instant,
+    confirmed_at: Instant,
+    /// The reason why the cluster has not confirmed the turn.
+    refusal: Option<String>,
+    delay: Option<Delay>,
+    last_outage: Option<Instant>,
+    has_verified: bool,
+    /// Whether the last run of `verify` began after the hold and the return.
+    is_last_verify: bool,
+}
+
+impl Turn {
+    pub(crate) fn new(mut plan: TurnPlan, now: Instant) -> Self {
+        plan.withholds &= Rule::WithdrawFirst.applies();
+
+        Self {
+            services: plan
+                .services
+                .iter()
+                .cloned()
+                .map(TrackedService::new)
+                .collect(),
+            phase: if plan.is_resumed {
+                TurnPhase::Verifying
+            } else {
+                TurnPhase::Withdrawing
+            },
+            plan,
+            task: Task::Due(now),
+            clock: PhaseClock::default(),
+            now,
+            confirmed_at: now,
+            refusal: None,
+            delay: None,
+            last_outage: None,
+            has_verified: false,
+            is_last_verify: false,
+        }
+    }
+
+    pub(crate) fn phase(&self) -> TurnPhase {
+        self.phase
+    }
+
+    /// Returns what the turn is waiting for, apart from its own service.
+    pub(crate) fn delay(&self) -> Option<&Delay> {
+        self.delay.as_ref()
+    }
+
+    /// Returns whether the named services must not be announced anew. After a failure, that lasts into the next attempt.
+    pub(crate) fn is_withholding(&self) -> bool {
+        self.plan.withholds && !self.has_verified
+    }
+
+    /// Lists the keys that are withdrawn before the command.
+    pub(crate) fn list_withdrawn(&self) -> Vec<String> {
+        self.withdrawn()
+            .map(|service| service.planned.key.clone())
+            .collect()
+    }
+
+    /// Returns whether a hold or a return follows `verify`.
+    pub(crate) fn has_return(&self) -> bool {
+        !self.plan.hold.is_zero() || !self.services.is_empty()
+    }
+
+    /// Returns the next action.
+    pub(crate) fn next(&mut self, observed: &Observation, now: Instant) -> TurnAction {
+        self.observe(observed, now);
+        self.decide(observed)
+    }
+
+    /// Takes the result of the command or of `verify`.
+    pub(crate) fn finished(&mut self, is_success: bool) {
+        self.task = if is_success {
+            Task::Succeeded
+        } else {
+            Task::Failed
+        };
+    }
+
+    /// Takes the response to [`TurnAction::Confirm`], or none if the cluster did not respond.
+    pub(crate) fn confirmed(&mut self, response: Option<&Response>, now: Instant) {
+        self.task = Task::Due(now + REPEAT_PAUSE);
+        let Some(response) = response else {
+            return;
+        };
+
+        match (&response.verdict, &response.blocker) {
+            (Verdict::Outdated, _) => {}
+            (Verdict::Wait(_), Some(blocker)) if blocker.kind == "new-leader" => {}
+            (Verdict::Wait(_), Some(blocker)) => self.refusal = Some(blocker.reason.clone()),
+            (Verdict::Wait(obstacle), None) => self.refusal = Some(obstacle.to_string()),
+            (Verdict::Accepted, _) => {
+                let terms = response
+                    .news
+                    .as_ref()
+                    .and_then(|news| news.terms.clone())
+                    .unwrap_or_default();
+                self.confirmed_at = now;
+                self.plan.is_overridden = terms.is_overridden;
+
+                let withdrawn = to_service_keys(&[&self.list_withdrawn()]);
+                if let Some(key) = withdrawn
+                    .iter()
+                    .find(|key| !terms.replaceable.contains(key))
+                    && !terms.is_overridden
+                {
+                    self.refusal = Some(format!(
+                        "no other instance can take the traffic of /{key} any more"
+                    ));
+                }
+            }
+        }
+    }
+
+    fn withdrawn(&self) -> impl Iterator<Item = &TrackedService> {
+        let withdraws = self.is_withholding() && !self.plan.is_resumed;
+        self.services.iter().filter(move |service| {
+            withdraws && service.planned.is_replaceable && service.planned.can_withdraw
+        })
+    }
+
+    /// Advances the clocks, and updates the services.
+    fn observe(&mut self, observed: &Observation, now: Instant) {
+        let elapsed = now.saturating_duration_since(self.now);
+        self.now = now;
+
+        // A turn that affects no announced service needs nothing from the cluster.
+        let outage = observed.find_outage();
+        let is_outage = outage.is_some() && !self.services.is_empty();
+        if is_outage {
+            self.last_outage = Some(now);
+            self.delay = outage;
+        } else {
+            self.delay = self.find_awaited_follower(observed);
+        }
+
+        let spent = if self.is_clock_paused() {
+            Duration::ZERO
+        } else {
+            elapsed
+        };
+        self.clock.spent += spent;
+        self.clock.waited += elapsed.saturating_sub(spent);
+
+        if !observed.is_daemon_down {
+            for service in &mut self.services {
+                let status = observed.services.get(&service.planned.key).cloned();
+                service.update(status.unwrap_or_default(), self.phase, spent);
+            }
+        }
+
+        // Run the hold of withheld services with traffic, because some faults only show under load.
+        let lacks_traffic = self.plan.withholds
+            && self.clock.spent > FIRST_CHECK_DELAY
+            && self.find_missing().is_some();
+        if !lacks_traffic {
+            self.clock.held += elapsed;
+        }
+    }
+
+    fn find_awaited_follower(&self, observed: &Observation) -> Option<Delay> {
+        observed.services.values().find_map(|status| {
+            let follower = status.follower.as_ref()?;
+            let is_awaited = self.phase == TurnPhase::Withdrawing
+                || status.announcement == Announcement::Stopping
+                || status.announcement == Announcement::Announced && !follower.is_failing;
+            is_awaited.then(|| Delay::Follower(follower.name.clone()))
+        })
+    }
+
+    fn is_clock_paused(&self) -> bool {
+        let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying);
+        if is_extension && self.clock.waited >= EXTENSION_MAX {
+            return false;
+        }
+
+        self.has_recent_outage() || self.delay.is_some() && Rule::WaitingIsNotFailing.applies()
+    }
+
+    fn has_recent_outage(&self) -> bool {
+        let is_recent = self
+            .last_outage
+            .is_some_and(|seen| self.now < seen + OUTAGE_AFTERMATH);
+        is_recent && Rule::WaitingIsNotFailing.applies()
+    }
+
+    fn decide(&mut self, observed: &Observation) -> TurnAction {
+        match self.phase {
+            TurnPhase::Withdrawing => self.await_withdrawal(),
+            TurnPhase::Replacing => self.continue_with(TurnPhase::Command, observed),
+            TurnPhase::Command => self.await_command(observed),
+            TurnPhase::Verifying => self.await_verify(observed),
+            TurnPhase::Returning => self.await_return(observed),
+        }
+    }
+
+    fn enter(&mut self, phase: TurnPhase) {
+        self.phase = phase;
+        self.clock = PhaseClock::default();
+        self.task = Task::Due(self.now);
+    }
+
+    fn continue_with(&mut self, phase: TurnPhase, observed: &Observation) -> TurnAction {
+        self.enter(phase);
+        self.decide(observed)
+    }
+
+    /// Starts the phase's task with this action, if it is due.
+    fn start(&mut self, action: TurnAction) -> TurnAction {
+        if !matches!(self.task, Task::Due(due) if due <= self.now) {
+            return TurnAction::Wait;
+        }
+
+        self.task = Task::Running(self.clock.spent);
+        action
+    }
+
+    fn await_withdrawal(&mut self) -> TurnAction {
+        let must_go_on = self.plan.is_rollback || self.plan.is_overridden;
+        let obstacle = self
+            .withdrawn()
+            .find_map(|service| self.find_withdrawal_fault(service));
+        if let Some(reason) = self.refusal.clone() {
+            return TurnAction::End(TurnEnd::Postponed(reason));
+        }
+        if let Some(reason) = obstacle
+            && !must_go_on
+        {
+            return TurnAction::End(TurnEnd::Postponed(reason));
+        }
+
+        // The other instances may have failed, or the rollout may have halted, since the turn was granted.
+        let are_terms_stale = self.now >= self.confirmed_at + TERMS_LIFETIME;
+        if are_terms_stale && !self.plan.is_rollback && self.withdrawn().next().is_some() {
+            return self.start(TurnAction::Confirm);
+        }
+
+        let is_rollback_overdue = self.plan.is_rollback && self.clock.waited >= EXTENSION_MAX;
+        if !is_rollback_overdue
+            && self
+                .withdrawn()
+                .any(|service| self.is_withdrawal_pending(service))
+        {
+            return TurnAction::Wait;
+        }
+
+        self.enter(TurnPhase::Replacing);
+        TurnAction::Replace
+    }
+
+    fn is_withdrawal_pending(&self, service: &TrackedService) -> bool {
+        let ignores_follower =
+            service.status.follower.is_some() && !Rule::FollowersConfirm.applies();
+        if ignores_follower || self.find_withdrawal_fault(service).is_some() {
+            return false;
+        }
+
+        service.may_be_announced() || service.status.is_settling
+    }
+
+    /// Returns the reason why waiting would not complete a withdrawal.
+    fn find_withdrawal_fault(&self, service: &TrackedService) -> Option<String> {
+        let key = &service.planned.key;
+        if let Some(follower) = &service.status.follower
+            && follower.is_failing
+            && Rule::FollowersConfirm.applies()
+        {
+            return Some(format!(
+                "cannot withdraw {key}, because {} is failing; repair that hook",
+                follower.name
+            ));
+        }
+
+        let is_ignored = service.may_be_announced() && self.clock.spent >= WITHDRAWAL_TIMEOUT;
+        is_ignored.then(|| {
+            format!(
+                "the announcer of {key} has not withdrawn it; see its log, or set `withdraw: false`"
+            )
+        })
+    }
+
+    fn await_command(&mut self, observed: &Observation) -> TurnAction {
+        match self.task {
+            Task::Due(_) => self.start(TurnAction::RunCommand),
+            Task::Running(_) if self.clock.spent >= self.plan.command_timeout => {
+                TurnAction::Terminate
+            }
+            Task::Running(_) => TurnAction::Wait,
+            Task::Succeeded => self.continue_with(TurnPhase::Verifying, observed),
+            Task::Failed => TurnAction::End(TurnEnd::CommandFailed),
+        }
+    }
+
+    fn await_verify(&mut self, observed: &Observation) -> TurnAction {
+        if self.task == Task::Succeeded || !self.plan.has_verify {
+            return self.begin_return();
+        }
+
+        // Give `verify` one interval, because otherwise no files would ever pass while the keys keep changing.
+        if observed.has_newer_files && self.clock.spent + self.clock.waited >= REPEAT_PAUSE {
+            return TurnAction::End(TurnEnd::Superseded);
+        }
+        if let Some(death) = self.find_death() {
+            return TurnAction::End(death);
+        }
+
+        let is_late = self.clock.spent >= self.plan.verify_timeout;
+        match self.task {
+            Task::Running(_) if is_late => TurnAction::Terminate,
+            _ if is_late => TurnAction::End(TurnEnd::VerifyFailed),
+            Task::Failed => {
+                let pause = if self.is_withholding() {
+                    WITHHELD_PAUSE
+                } else {
+                    REPEAT_PAUSE
+                };
+                self.task = Task::Due(self.now + pause);
+                TurnAction::Wait
+            }
+            Task::Due(_) | Task::Running(_) | Task::Succeeded => self.start(TurnAction::Verify),
+        }
+    }
+
+    fn begin_return(&mut self) -> TurnAction {
+        self.has_verified = true;
+        if !self.has_return() {
+            return TurnAction::End(TurnEnd::Passed);
+        }
+
+        self.enter(TurnPhase::Returning);
+        self.task = Task::Due(self.now + REPEAT_PAUSE);
+        TurnAction::Wait
+    }
+
+    fn await_return(&mut self, observed: &Observation) -> TurnAction {
+        if self.task == Task::Failed {
+            // `verify` may depend on the announcement, so it gets its timeout again after an outage.
+            if self.has_recent_outage() {
+                return self.continue_with(TurnPhase::Verifying, observed);
+            }
+            return TurnAction::End(TurnEnd::Relapsed(self.clock.spent + self.clock.waited));
+        }
+
+        let success = match self.judge_return(observed) {
+            Ok(success) => success,
+            Err(failure) => return TurnAction::End(failure),
+        };
+        if !self.plan.has_verify {
+            return success.map_or(TurnAction::Wait, TurnAction::End);
+        }
+
+        match (self.task, success) {
+            (Task::Running(start), _) if self.clock.spent >= start + self.plan.verify_timeout => {
+                TurnAction::Terminate
+            }
+            (Task::Running(_), _) => TurnAction::Wait,
+            (Task::Succeeded, Some(success)) if self.is_last_verify => TurnAction::End(success),
+            (Task::Succeeded, None) => {
+                self.task = Task::Due(self.now + REPEAT_PAUSE);
+                TurnAction::Wait
+            }
+            (_, success) => {
+                self.is_last_verify = success.is_some();
+                if self.is_last_verify {
+                    self.task = Task::Due(self.now);
+                }
+                self.start(TurnAction::Verify)
+            }
+        }
+    }
+
+    /// Returns the success that a last `verify` must confirm, or none while the hold or the return continues.
+    fn judge_return(&self, observed: &Observation) -> Result<Option<TurnEnd>, TurnEnd> {
+        if let Some(death) = self.find_death() {
+            return Err(death);
+        }
+
+        let is_blind = self.delay == Some(Delay::Daemon);
+        let missing = if is_blind {
+            Some(String::from("the etcd of this host does not respond"))
+        } else {
+            self.find_missing()
+        };
+        let Some(missing) = missing else {
+            let are_back = self
+                .services
+                .iter()
+                .all(|service| service.rate_return() == ReturnProgress::Complete);
+            let is_over = are_back && self.clock.held >= self.plan.hold;
+            return Ok(is_over.then_some(TurnEnd::Passed));
+        };
+        if self.is_clock_paused() {
+            return Ok(None);
+        }
+
+        let overdue = self.clock.spent.saturating_sub(self.plan.hold);
+        if self.is_judged_by_verify() {
+            let is_over = overdue >= self.plan.verify_timeout.min(ROLLBACK_RETURN_MAX)
+                || observed.has_newer_files && overdue >= RETURN_GRACE;
+            Ok(is_over.then_some(TurnEnd::PassedWithout(missing)))
+        } else if overdue >= self.plan.verify_timeout {
+            Err(TurnEnd::NotBack(missing))
+        } else if observed.has_newer_files && overdue >= RETURN_GRACE {
+            Err(TurnEnd::Superseded)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Returns whether a missing service is no failure. Repeating a rollback that passes `verify` would not bring it back.
+    fn is_judged_by_verify(&self) -> bool {
+        self.plan.is_rollback && self.plan.has_verify
+    }
+
+    fn find_death(&self) -> Option<TurnEnd> {
+        if self.is_judged_by_verify() {
+            return None;
+        }
+
+        let lost = self
+            .services
+            .iter()
+            .find(|service| service.is_lost(self.plan.verify_timeout))?;
+        Some(TurnEnd::NotBack(format!(
+            "the service of {} has died after the command; see its log",
+            lost.planned.key
+        )))
+    }
+
+    fn find_missing(&self) -> Option<String> {
+        self.services
+            .iter()
+            .find_map(|service| match service.rate_return() {
+                ReturnProgress::Missing(status) => {
+                    Some(format!("{} is {status}", service.planned.key))
+                }
+                ReturnProgress::Complete | ReturnProgress::Settling => None,
+            })
+    }
+}

@@ -1,0 +1,187 @@
+//! Follows one service through a turn, to tell a restart and a deliberate stop from a crash.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::TurnPhase;
+use super::inputs::{AffectedService, Announcement, ServiceStatus, StopRequest, UnitProgress};
+use crate::fleet::rollout::coordinator::rules::Rule;
+
+/// The time after which an announcer counts as staying stopped. It exceeds `RestartSec` of the unit.
+const RESTART_GRACE: Duration = Duration::from_secs(7);
+
+/// The time that a signal from the command may take to show in the announcer's status.
+const SIGNAL_DELAY: Duration = Duration::from_millis(500);
+
+/// The time that another host gets to take over a service that has died and has no other instance.
+const TAKEOVER_GRACE: Duration = Duration::from_secs(15);
+
+/// A service, and what has happened to it in this turn.
+#[derive(Debug)]
+pub(super) struct TrackedService {
+    pub(super) planned: AffectedService,
+    pub(super) status: ServiceStatus,
+    /// The runs of its announcer that were seen. The status of a killed one can reappear beside that of its successor.
+    runs: BTreeSet<String>,
+    /// Whether an announcer has started since the command began.
+    has_started: bool,
+    /// The time for which its announcer has been seen running after the command.
+    running_for: Duration,
+    stopped_for: Duration,
+    /// The time since it died. A restart does not clear it, so that a crash loop fails too.
+    dead_for: Option<Duration>,
+}
+
+/// The progress of a service's return.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ReturnProgress {
+    /// It is back, or need not return.
+    Complete,
+    /// It is in a state that ends by itself, so no timeout applies.
+    Settling,
+    /// It is not back, and has this status.
+    Missing(String),
+}
+
+impl TrackedService {
+    pub(super) fn new(planned: AffectedService) -> Self {
+        Self {
+            planned,
+            status: ServiceStatus {
+                announcement: Announcement::Announced,
+                ..ServiceStatus::default()
+            },
+            runs: BTreeSet::new(),
+            has_started: false,
+            running_for: Duration::ZERO,
+            stopped_for: Duration::ZERO,
+            dead_for: None,
+        }
+    }
+
+    /// Records the latest status. `elapsed` is the time since the previous one, without waits.
+    pub(super) fn update(&mut self, status: ServiceStatus, phase: TurnPhase, elapsed: Duration) {
+        let previous = std::mem::replace(&mut self.status, status);
+        self.runs.extend(previous.run.clone());
+        if matches!(phase, TurnPhase::Withdrawing | TurnPhase::Replacing) {
+            return;
+        }
+
+        let is_new_run = match &self.status.run {
+            Some(run) if !self.runs.is_empty() => !self.runs.contains(run),
+            _ => !is_running(&previous) && is_running(&self.status),
+        };
+        let was_replaced = self.has_started && is_new_run && previous.stop.is_none();
+        self.has_started |= is_new_run;
+        if phase == TurnPhase::Command {
+            return;
+        }
+
+        if is_running(&self.status) {
+            self.running_for += elapsed;
+        }
+        if self.status.announcement == Announcement::NotRunning
+            && self.status.unit != UnitProgress::Starting
+        {
+            self.stopped_for += elapsed;
+        } else {
+            self.stopped_for = Duration::ZERO;
+        }
+
+        if let Some(dead_for) = &mut self.dead_for {
+            *dead_for += elapsed;
+        } else if self.is_dying(phase, was_replaced) && Rule::DeathFailsTurn.applies() {
+            self.dead_for = Some(Duration::ZERO);
+        }
+    }
+
+    /// Returns whether the latest status shows an end that nobody has requested.
+    fn is_dying(&self, phase: TurnPhase, was_replaced: bool) -> bool {
+        let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
+
+        match self.status.unit {
+            // A request that the previous announcer saw came before the start, so it does not explain this end.
+            UnitProgress::Died => !(is_stop_requested && self.has_started),
+            // A unit also fails if its process exits with an error during a requested stop.
+            UnitProgress::Failed => {
+                self.status.announcement == Announcement::NotRunning && !is_stop_requested
+            }
+            // systemd forgets the start of a unit that has exited cleanly, but the announcer saw the restart.
+            UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
+            UnitProgress::Starting | UnitProgress::Running => false,
+            // The announcer is the only evidence, and it may have restarted alone. Let `verify` decide first.
+            UnitProgress::Unknown | UnitProgress::Stopped => {
+                let has_ended =
+                    self.has_started && !is_running(&self.status) && self.status.stop.is_none();
+                phase == TurnPhase::Returning && (has_ended || was_replaced)
+            }
+        }
+    }
+
+    /// Returns whether it has died, and no takeover can excuse that any more.
+    pub(super) fn is_lost(&self, timeout: Duration) -> bool {
+        let Some(dead_for) = self.dead_for else {
+            return false;
+        };
+
+        let may_be_taken_over =
+            !self.planned.is_replaceable && dead_for < TAKEOVER_GRACE.min(timeout);
+        !self.status.is_taken_over && !may_be_taken_over
+    }
+
+    /// Returns whether its key may still exist.
+    pub(super) fn may_be_announced(&self) -> bool {
+        matches!(
+            self.status.announcement,
+            Announcement::Announced | Announcement::Disconnected
+        )
+    }
+
+    pub(super) fn rate_return(&self) -> ReturnProgress {
+        let missing = |status: &str| ReturnProgress::Missing(status.to_owned());
+
+        match &self.status.announcement {
+            _ if self.status.is_taken_over => ReturnProgress::Complete,
+            _ if self.dead_for.is_some() => missing("down, because its service has died"),
+            Announcement::Announced if self.status.is_settling => ReturnProgress::Settling,
+            Announcement::Announced | Announcement::Drained => ReturnProgress::Complete,
+            Announcement::Absent(status) => missing(status),
+            Announcement::Disconnected => missing("waiting for the cluster"),
+            Announcement::Stopping
+                if self.has_started && self.status.stop != Some(StopRequest::Stop) =>
+            {
+                missing("stopping again")
+            }
+            Announcement::Stopping => ReturnProgress::Settling,
+            Announcement::NotRunning if self.status.unit == UnitProgress::Starting => {
+                missing("waiting for the start of its unit")
+            }
+            Announcement::NotRunning if self.stopped_for < RESTART_GRACE => {
+                ReturnProgress::Settling
+            }
+            Announcement::NotRunning if self.may_stay_stopped() => ReturnProgress::Complete,
+            Announcement::NotRunning => missing("not running"),
+        }
+    }
+
+    /// Returns whether the service was stopped deliberately.
+    fn may_stay_stopped(&self) -> bool {
+        if !Rule::DeathFailsTurn.applies() {
+            return true;
+        }
+
+        match self.status.stop {
+            Some(StopRequest::Stop) => true,
+            Some(StopRequest::Restart) => false,
+            // Without a confirmation from systemd, attribute a stop to the command only if the two coincide.
+            None => !self.has_started && self.running_for <= SIGNAL_DELAY,
+        }
+    }
+}
+
+fn is_running(status: &ServiceStatus) -> bool {
+    !matches!(
+        status.announcement,
+        Announcement::NotRunning | Announcement::Stopping
+    )
+}

@@ -9,3 +9,4 @@ pub(crate) mod lock;
 pub(crate) mod reboot;
 mod rollout;
 pub(crate) mod services;
+pub(crate) mod unit;

@@ -64,11 +64,27 @@ pub(super) fn command() -> Command {
         args::option(
             "stop-delay",
             "SECONDS",
-            "Time between the removal of the key and the exit, for balancers to follow, in seconds or with a unit. \
+            "Shortest time between the removal of the key and the exit, for balancers to follow, in seconds or with a unit. \
              Drains, reboots and rollouts wait for it too. The unit sets 3.",
         )
         .value_parser(parse_delay)
         .default_value("0"),
+        args::boolean(
+            "redundant",
+            "Whether other instances can replace this one. Rollouts and reboots keep the last healthy instance of a \
+             redundant service up. Set false for a role such as a primary (default: observed).",
+        )
+        .default_value(None),
+        args::boolean(
+            "ephemeral",
+            "Forget this instance when its host shuts down or is silent for ten minutes, as suits autoscaling.",
+        )
+        .default_value("false"),
+        args::option(
+            "unit",
+            "UNIT",
+            "The systemd unit of the service, by which hooks can name it. etcd-announce@NAME.service sets NAME.service.",
+        ),
     ];
     Command::new("announce")
         .about("Register a service: keep its key alive while it is running and healthy.")
@@ -152,6 +168,9 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 withdrawn: seconds("check-interval").unwrap_or(SECOND),
             },
             thresholds,
+            unit: args::text(matches, "unit").filter(|unit| !unit.is_empty()),
+            redundant: matches.get_one("redundant").copied(),
+            is_ephemeral: matches.get_one("ephemeral") == Some(&true),
         };
         Ok(service
             .announce(client, &connect, &publisher, &drain, &mut signals)
@@ -194,6 +213,7 @@ mod tests {
         let names: Vec<&str> = command
             .get_arguments()
             .map(|argument| argument.get_id().as_str())
+            .filter(|name| *name != "unit")
             .collect();
         assert_eq!(names, settings::SETTINGS.map(|(name, _)| name));
         let longest = *settings::SECONDS.end();

@@ -21,6 +21,8 @@ coreos:
       check_timeout: "5"
       check-failures: 3
       check-successes: 2
+      redundant: no
+      ephemeral: true
 "##;
 
 fn drop_in(name: &str) -> String {
@@ -56,6 +58,8 @@ fn each_setting_reaches_the_unit_and_a_second_run_changes_nothing() {
         ("CHECK_TIMEOUT", "5"),
         ("CHECK_FAILURES", "3"),
         ("CHECK_SUCCESSES", "2"),
+        ("REDUNDANT", "false"),
+        ("EPHEMERAL", "true"),
     ];
     let expected = expected.map(|(name, value)| (format!("ETCD_ANNOUNCE_{name}"), value.into()));
     let text = fs::read_to_string(host.path(&drop_in("web"))).expect("a drop-in");

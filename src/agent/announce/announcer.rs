@@ -11,13 +11,14 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::SECOND;
 use super::claim::{Action, Claim, Found, Sighting};
-use super::health::Health;
+use super::health::{Health, Reason};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
+use super::lease_watch::LeaseWatch;
+use super::settling::{Settling, Transition};
+use super::status::AnnouncerStatus;
 use crate::agent::drain::{DrainWatch, HostState};
-use crate::client::report::Publisher;
 use crate::client::{Client, v3};
-use crate::fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Item, Items, Level, STOPPING};
-use crate::host::{stderr, systemd};
+use crate::fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRAWN};
 
 /// The delay before a failed request is repeated, and the shortest time between two reactions to a removal.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
@@ -32,13 +33,61 @@ pub(super) enum AnnouncerInput {
 /// A function that fetches the list of members, or says why none responds.
 pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), String>>;
 
+/// The parts of an announcer that its loop works with.
+#[derive(Clone, Copy)]
+pub(super) struct AnnouncerParts<'a> {
+    pub(super) client: &'a Arc<Client>,
+    pub(super) entry: Entry<'a>,
+    pub(super) drain: &'a DrainWatch,
+    pub(super) leases: &'a LeaseWatch<'a>,
+    pub(super) settling: &'a Settling<'a>,
+    pub(super) status: &'a AnnouncerStatus<'a>,
+}
+
+/// The state that the key is to follow.
+#[derive(Clone, Copy, PartialEq)]
+enum Goal<'a> {
+    /// The health of the service is not known yet, so the key of a predecessor stays as it is.
+    Starting,
+    Announced,
+    Failing(&'a Reason),
+    Drained {
+        reason: &'a str,
+        health: &'a Health,
+    },
+    Withheld {
+        hook: &'a str,
+        health: &'a Health,
+    },
+    Stopped,
+}
+
+impl<'a> Goal<'a> {
+    fn of(
+        input: &'a AnnouncerInput,
+        host: &'a HostState,
+        withholding_hook: Option<&'a str>,
+    ) -> Self {
+        let AnnouncerInput::Running(health) = input else {
+            return Self::Stopped;
+        };
+        if let Some(reason) = host.reason() {
+            return Self::Drained { reason, health };
+        }
+
+        match (health, withholding_hook) {
+            (Health::Unknown, _) => Self::Starting,
+            (_, Some(hook)) => Self::Withheld { hook, health },
+            (Health::Passing, None) => Self::Announced,
+            (Health::Failing(reason), None) => Self::Failing(reason),
+        }
+    }
+}
+
 /// The writer of the key.
-pub(super) struct Announcer<'a, K> {
-    client: &'a Arc<Client>,
-    connect: Connect<'a>,
-    entry: Entry<'a>,
-    publisher: &'a Publisher,
-    drain: &'a DrainWatch,
+pub(super) struct Announcer<'a, 'c, K> {
+    parts: AnnouncerParts<'a>,
+    connect: Connect<'c>,
     /// None until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
@@ -50,130 +99,87 @@ pub(super) struct Announcer<'a, K> {
     next_reaction: Instant,
     /// Whether the key may have existed since the last withdrawal.
     may_be_listed: bool,
-    /// The end of the stop delay after the last write or removal, while that is ahead.
-    settles_at: Option<Instant>,
-    status: String,
-    /// Whether `status` reports an outage of the cluster.
+    /// Whether the status reports an outage of the cluster.
     is_waiting: bool,
 }
 
-impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
-    pub(super) fn new(
-        client: &'a Arc<Client>,
-        connect: Connect<'a>,
-        entry: Entry<'a>,
-        publisher: &'a Publisher,
-        drain: &'a DrainWatch,
-    ) -> Self {
+impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
+    pub(super) fn new(parts: AnnouncerParts<'a>, connect: Connect<'c>) -> Self {
         Self {
-            client,
+            parts,
             connect,
-            entry,
-            publisher,
-            drain,
             keyspace: None,
             claim: Claim::default(),
             sighting: Sighting::default(),
             removal: None,
             next_reaction: Instant::now(),
             may_be_listed: false,
-            settles_at: None,
-            status: String::new(),
             is_waiting: false,
         }
     }
 
-    /// Makes the key follow the health of the service, until it has been removed for a stop. Returns the end of the stop delay.
+    /// Makes the key follow the health of the service, until it has been removed for a stop.
     pub(super) async fn follow(
         mut self,
-        mut changes: watch::Receiver<AnnouncerInput>,
-    ) -> Result<Option<Instant>, v3::Error> {
-        let Entry { key, ttl, .. } = self.entry;
-        let mut drains = self.drain.subscribe();
+        mut inputs: watch::Receiver<AnnouncerInput>,
+    ) -> Result<(), v3::Error> {
+        let AnnouncerParts {
+            entry,
+            drain,
+            leases,
+            status,
+            ..
+        } = self.parts;
+        let mut drains = drain.subscribe();
+
         loop {
-            let state = changes.borrow_and_update().clone();
+            let input = inputs.borrow_and_update().clone();
             let host = drains.borrow_and_update().clone();
-            let mut next = Instant::now() + ttl / 3;
-            let (is_wanted, status) = match (&state, &host) {
-                (AnnouncerInput::Running(_), HostState::Drained(reason)) => {
-                    (false, format!("not announcing {key}: {reason}"))
+            let hook = leases.find_hook(self.may_be_listed);
+            let goal = Goal::of(&input, &host, hook.as_deref());
+            let mut next = Instant::now() + entry.ttl / 3;
+
+            let result = match goal {
+                Goal::Starting => Ok(None),
+                Goal::Stopped if self.keyspace.is_none() => return Ok(()),
+                Goal::Announced => self.update(true).await,
+                Goal::Failing(_) | Goal::Drained { .. } | Goal::Withheld { .. } | Goal::Stopped => {
+                    self.update(false).await
                 }
-                (AnnouncerInput::Running(Health::Unknown), _) => {
-                    self.publish("starting", Level::Warning, "");
-                    tokio::select! {
-                        _ = changes.changed() => {}
-                        _ = drains.changed() => {}
-                    }
-                    continue;
-                }
-                (AnnouncerInput::Running(Health::Passing), _) => {
-                    (true, format!("announcing {key}"))
-                }
-                (AnnouncerInput::Running(Health::Failing(reason)), _) => {
-                    (false, format!("not announcing {key}: {reason}"))
-                }
-                (AnnouncerInput::Stopping, _) if self.keyspace.is_none() => return Ok(None),
-                (AnnouncerInput::Stopping, _) => (false, format!("withdrew {key}")),
             };
-            match self.update(is_wanted).await {
+
+            match result {
                 Ok(left) => {
-                    self.settles_at.take_if(|end| *end <= Instant::now());
-                    next = self.settles_at.map_or(next, |end| end.min(next));
-                    match &state {
-                        AnnouncerInput::Running(health)
-                            if matches!(host, HostState::Drained(_)) =>
-                        {
-                            let detail = match health {
-                                Health::Failing(reason) => reason.to_string(),
-                                Health::Passing | Health::Unknown => String::new(),
-                            };
-                            self.publish_item(Item {
-                                is_failing: Some(matches!(health, Health::Failing(_))),
-                                ..self.to_item(DRAINED, Level::Ok, &detail)
-                            });
-                        }
-                        AnnouncerInput::Running(Health::Passing) => {
-                            self.publish(ANNOUNCED, Level::Ok, "")
-                        }
-                        AnnouncerInput::Running(Health::Failing(reason)) => {
-                            self.publish("failing", Level::Problem, &reason.to_string());
-                        }
-                        AnnouncerInput::Stopping if self.settles_at.is_some() => {
-                            self.publish(STOPPING, Level::Ok, "");
-                        }
-                        AnnouncerInput::Running(Health::Unknown) | AnnouncerInput::Stopping => {}
-                    }
-                    self.report(match left {
-                        None => status,
-                        Some(left) if state == AnnouncerInput::Stopping => left,
-                        Some(left) => format!("{status}; {left}"),
-                    });
-                    if state == AnnouncerInput::Stopping {
-                        return Ok(self.settles_at);
+                    self.report_goal(goal, left);
+                    if goal == Goal::Stopped {
+                        return Ok(());
                     }
                     if let Some(keyspace) = &self.keyspace {
                         // After a failure the known members stay in use.
-                        let _ = timeout(SECOND.min(ttl / 6), keyspace.client().sync_again()).await;
+                        let _ = timeout(SECOND.min(entry.ttl / 6), keyspace.client().sync_again())
+                            .await;
                     }
                 }
                 Err(AnnounceFailure::Refused(error)) => {
-                    self.publish("refused", Level::Problem, &error.to_string());
+                    status.set_state("refused", Level::Problem, &error.to_string());
                     return Err(error);
                 }
-                Err(AnnounceFailure::Drained) => continue,
+                Err(AnnounceFailure::KeptOut) => continue,
+                Err(AnnounceFailure::Unavailable(_))
+                    if goal == Goal::Stopped && !self.may_be_listed =>
+                {
+                    return Ok(());
+                }
                 Err(AnnounceFailure::Unavailable(why)) => {
-                    // The reason differs from member to member; one line for each outage is enough.
-                    if !self.is_waiting {
-                        self.report(format!("waiting for the cluster: {why}"));
-                        self.publish(CUT_OFF, Level::Problem, &why);
-                        self.is_waiting = true;
-                    }
+                    self.report_outage(&why);
                     next = Instant::now() + RETRY_AFTER;
                 }
             }
+
             tokio::select! {
-                _ = changes.changed() => {}
+                _ = inputs.changed() => {}
                 _ = drains.wait_for(|new| new.reason() != host.reason()) => {}
+                () = leases.wait_for_change(self.may_be_listed, hook.as_deref()) => {}
                 () = sleep_until(next) => {}
                 () = self.wait_for_removal() => {}
             }
@@ -194,40 +200,59 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
         pending().await
     }
 
-    /// Sets the status in the report of this host.
-    fn publish(&self, state: &str, level: Level, detail: &str) {
-        self.publish_item(self.to_item(state, level, detail));
-    }
+    /// Reports a goal that is reached. `left` describes a key that stays although it is not wanted.
+    fn report_goal(&mut self, goal: Goal<'_>, left: Option<String>) {
+        let status = self.parts.status;
+        let key = self.parts.entry.key;
 
-    /// Returns a status of the service. A key below `/services/NAME` is listed as NAME.
-    fn to_item(&self, state: &str, level: Level, detail: &str) -> Item {
-        let key = self.entry.key;
-        let below = key
-            .strip_prefix("/services/")
-            .and_then(|rest| rest.split_once('/'));
-        let item = Item::new(below.map_or(key, |(name, _)| name), state, level);
-        Item {
-            api: Some(self.entry.api),
-            stop_delay: Some(self.entry.stop_delay.as_secs()).filter(|seconds| *seconds > 0),
-            is_settling: self.settles_at.is_some() && state != CUT_OFF,
-            ..item.with_key(key).with_detail(detail)
-        }
-    }
+        let line = match goal {
+            Goal::Starting => {
+                self.is_waiting = false;
+                return status.set_state("starting", Level::Warning, "");
+            }
+            Goal::Announced => {
+                status.set_state(ANNOUNCED, Level::Ok, "");
+                format!("announcing {key}")
+            }
+            Goal::Failing(reason) => {
+                status.set_state("failing", Level::Problem, &reason.to_string());
+                format!("not announcing {key}: {reason}")
+            }
+            Goal::Drained { reason, health } => {
+                status.set_kept_out(DRAINED, health);
+                format!("not announcing {key}: {reason}")
+            }
+            Goal::Withheld { hook, health } => {
+                status.set_kept_out(WITHDRAWN, health);
+                format!("not announcing {key}: the hook {hook} is applying a change")
+            }
+            Goal::Stopped => {
+                if self.parts.settling.is_pending() {
+                    status.set_state(STOPPING, Level::Ok, "");
+                }
+                format!("withdrew {key}")
+            }
+        };
 
-    fn publish_item(&self, item: Item) {
-        self.publisher.set(Items {
-            services: vec![item],
-            ..Items::default()
+        self.report(match left {
+            None => line,
+            Some(left) if goal == Goal::Stopped => left,
+            Some(left) => format!("{line}; {left}"),
         });
     }
 
-    fn report(&mut self, status: String) {
-        self.is_waiting = false;
-        if status != self.status {
-            stderr::line(&status);
-            systemd::status(&status);
-            self.status = status;
+    fn report_outage(&mut self, why: &str) {
+        // The reason differs from member to member; one line for each outage is enough.
+        if !self.is_waiting {
+            self.report(format!("waiting for the cluster: {why}"));
+            self.parts.status.set_state(CUT_OFF, Level::Problem, why);
+            self.is_waiting = true;
         }
+    }
+
+    fn report(&mut self, line: String) {
+        self.is_waiting = false;
+        self.parts.status.show(line);
     }
 
     /// Announces or withdraws the key. Returns a description of it if it stays although it is not wanted.
@@ -238,7 +263,7 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
                 (self.connect)()
                     .await
                     .map_err(AnnounceFailure::Unavailable)?;
-                K::new(Arc::clone(self.client), self.entry)
+                K::new(Arc::clone(self.parts.client), self.parts.entry)
             }
         };
         let result = if is_wanted {
@@ -264,18 +289,26 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
     async fn announce(&mut self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         if !self.claim.is_made() || !self.keep(keyspace).await? {
             if self.claim.is_made() {
-                let key = self.entry.key;
+                let key = self.parts.entry.key;
                 self.report(format!(
                     "{key} has expired or was changed; writing it again"
                 ));
                 self.claim = Claim::default();
             }
+
             // The store may have been replaced, and with it the position of the watch.
             self.removal = None;
             self.check_drain(keyspace).await?;
+            // Read the leases again, because a turn may have begun during the requests above.
+            if self.parts.leases.find_hook(self.may_be_listed).is_some() {
+                return Err(AnnounceFailure::KeptOut);
+            }
+
             self.may_be_listed = true;
             keyspace.write().await?;
-            self.settles_at = Some(Instant::now() + self.entry.stop_delay);
+            self.parts
+                .settling
+                .begin(Transition::Return, keyspace.changed_at());
             self.claim.make();
         } else if keyspace.sighting().is_restored_since(&self.sighting) {
             // The watch of the old cluster fails, and would be missing until the next renewal.
@@ -288,15 +321,15 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
 
     /// Fails if the host is drained. Its last known state counts only while the cluster serves the key and the check still fails.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
-        let limit = self.entry.request_timeout();
-        let mut checked = self.drain.check(limit).await;
+        let limit = self.parts.entry.request_timeout();
+        let mut checked = self.parts.drain.check(limit).await;
         if checked.is_err() {
             keyspace.read().await?;
-            checked = self.drain.check(limit).await;
+            checked = self.parts.drain.check(limit).await;
         }
-        match self.drain.state() {
+        match self.parts.drain.state() {
             HostState::Active => Ok(()),
-            HostState::Drained(_) => Err(AnnounceFailure::Drained),
+            HostState::Drained(_) => Err(AnnounceFailure::KeptOut),
             HostState::Unknown => Err(AnnounceFailure::Unavailable(
                 checked.err().unwrap_or_default(),
             )),
@@ -325,11 +358,17 @@ impl<'a, K: Keyspace<'a> + 'a> Announcer<'a, K> {
             found = self.read(keyspace).await?;
         }
         keyspace.release().await;
-        let left = self.claim.describe_left(self.entry.key, found);
+
+        let left = self.claim.describe_left(self.parts.entry.key, found);
         if std::mem::take(&mut self.may_be_listed) {
-            // Balancers have nothing to follow if another announcer keeps the key.
-            self.settles_at = (!matches!(found, Found::Shared(_)))
-                .then(|| Instant::now() + self.entry.stop_delay);
+            if matches!(found, Found::Shared(_)) {
+                // Balancers have nothing to follow if another announcer keeps the key.
+                self.parts.settling.end();
+            } else {
+                self.parts
+                    .settling
+                    .begin(Transition::Withdrawal, keyspace.changed_at());
+            }
         }
         Ok(left)
     }

@@ -30,8 +30,8 @@ pub(super) enum AnnounceFailure {
     Unavailable(String),
     /// The error of either API.
     Refused(v3::Error),
-    /// The key was not written, since the host is drained.
-    Drained,
+    /// The key was not written, since the host is drained or a hook withholds the service.
+    KeptOut,
 }
 
 impl Entry<'_> {
@@ -76,6 +76,9 @@ pub(super) trait Keyspace<'a>: Sized {
 
     /// Returns the position of the last read or write.
     fn sighting(&self) -> Sighting;
+
+    /// Returns the index or revision of the write or removal just made. After a read, it is at least that of the last change.
+    fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;
 }

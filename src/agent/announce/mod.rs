@@ -1,6 +1,8 @@
 //! A key that exists while this process runs and a health check passes.
 //!
-//! `check` runs the check, and `announcer` makes the key follow it, by the requests of `v2` or `v3`. The rest is pure:
+//! `check` runs the check, and `announcer` makes the key follow it, by the requests of `v2` or `v3`. `settling` waits for
+//! the followers of each change, and `status` reports all that. Hooks keep a service out with [`withhold`], which
+//! `lease_watch` observes, and `stop` asks systemd why the process ends. The rest is pure:
 //! [`settings`] names what users can set, `output` keeps the last line of a check, [`health`] turns the results of
 //! checks into the health of the service, and `claim` decides what to do about the key.
 
@@ -9,27 +11,40 @@ mod check;
 mod claim;
 pub(crate) mod health;
 mod keyspace;
+mod lease_watch;
 mod output;
 pub(crate) mod settings;
+mod settling;
+mod status;
+mod stop;
 mod v2;
 mod v3;
+pub(crate) mod withhold;
 
+use std::cell::Cell;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
-use self::announcer::{Announcer, AnnouncerInput, Connect};
+use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
 pub(crate) use self::check::Check;
 use self::health::{CheckIntervals, Health, Thresholds, Tracker};
 pub(crate) use self::keyspace::Entry;
+use self::lease_watch::LeaseWatch;
+pub(crate) use self::settling::select_awaited;
+use self::settling::{FOLLOWER_STOP_TIMEOUT, Settling};
+use self::status::AnnouncerStatus;
+pub(crate) use self::status::describe_follower;
+use self::stop::StopTrigger;
 use super::drain::DrainWatch;
 use super::lock::Signals;
 use crate::api::Api;
 use crate::client::report::Publisher;
 use crate::client::{self, Client};
+use crate::fleet::report::AnnouncerFacts;
 use crate::host::{stderr, systemd};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -37,16 +52,26 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// The time for removing the key at the end; after it the key is left to expire.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The further time for which a stop during a turn waits for the cluster. Without the cluster, the service would restart
+/// while balancers still use it.
+const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A key and its health check.
 pub(crate) struct Service<'a> {
     pub(crate) entry: Entry<'a>,
     pub(crate) check: Option<Check<'a>>,
     pub(crate) intervals: CheckIntervals,
     pub(crate) thresholds: Thresholds,
+    /// The systemd unit of the service.
+    pub(crate) unit: Option<&'a str>,
+    /// Whether other instances can replace this one; none if the cluster is to observe that.
+    pub(crate) redundant: Option<bool>,
+    pub(crate) is_ephemeral: bool,
 }
 
 impl<'a> Service<'a> {
-    /// Announces the key until a signal arrives, then removes it and waits for the stop delay or a second signal.
+    /// Announces the key until a signal arrives. Then removes the key, and waits until that has settled or a second signal
+    /// arrives.
     pub(crate) async fn announce(
         self,
         client: &'a Arc<Client>,
@@ -55,70 +80,165 @@ impl<'a> Service<'a> {
         drain: &'a DrainWatch,
         signals: &mut Signals,
     ) -> Result<(), client::v3::Error> {
-        let entry @ Entry { key, ttl, .. } = self.entry;
-        let (state, changes) = watch::channel(AnnouncerInput::Running(Health::Unknown));
-        let control = async {
-            tokio::select! {
-                _ = signals.next() => {}
-                () = monitor(self.check, self.intervals, self.thresholds, &state) => {}
-            }
-            // A request in flight is not cancelled: it could arrive after the removal.
-            state.send_replace(AnnouncerInput::Stopping);
-            sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
-            stderr::line(format_args!(
-                "etcdctl: cannot remove {key}; it expires within {} s",
-                ttl.as_secs()
-            ));
+        let entry = self.entry;
+        let status = &AnnouncerStatus::new(publisher, entry, self.to_facts());
+        let settling = &Settling::new(client, entry, status);
+        let leases = &LeaseWatch::new(withhold::find_directory(client), entry, self.unit);
+        let parts = AnnouncerParts {
+            client,
+            entry,
+            drain,
+            leases,
+            settling,
+            status,
         };
+
+        let result = tokio::select! {
+            result = self.run(parts, connect, signals) => result,
+            never = settling.run() => never,
+            never = drain.follow() => never,
+        };
+
+        status.set_awaited(None);
+        publisher.finish().await;
+        result
+    }
+
+    async fn run(
+        &self,
+        parts: AnnouncerParts<'_>,
+        connect: Connect<'_>,
+        signals: &mut Signals,
+    ) -> Result<(), client::v3::Error> {
+        let Entry {
+            api,
+            key,
+            ttl,
+            stop_delay,
+            ..
+        } = self.entry;
+        let (input, inputs) = watch::channel(AnnouncerInput::Running(Health::Unknown));
+        let follower_deadline = Cell::new(Instant::now());
+
         let announcing = async {
-            match entry.api {
+            match api {
                 Api::V2 => {
-                    Announcer::<v2::Key>::new(client, connect, entry, publisher, drain)
-                        .follow(changes)
+                    Announcer::<v2::Key>::new(parts, connect)
+                        .follow(inputs)
                         .await
                 }
                 Api::V3 => {
-                    Announcer::<v3::Key>::new(client, connect, entry, publisher, drain)
-                        .follow(changes)
+                    Announcer::<v3::Key>::new(parts, connect)
+                        .follow(inputs)
                         .await
                 }
             }
         };
-        let result = tokio::select! {
-            result = announcing => result,
-            () = control => Ok(None),
-            never = drain.follow() => never,
-        };
-        if let Ok(Some(end)) = result {
+        let controlling = async {
+            tokio::select! {
+                _ = signals.next() => {}
+                () = self.monitor(&input, parts.status) => {}
+            }
+
+            // Report the cause before the key is removed, so that the leader does not take a requested stop for a failure.
+            let trigger = StopTrigger::find(self.unit).await;
+            parts
+                .status
+                .update_facts(|facts| facts.stop = Some(trigger.to_cause()));
+
+            let limits = StopLimits::of(trigger, parts.leases.has_turn());
+            follower_deadline.set(Instant::now() + limits.followers);
             // This extends the timeout of a stop as well.
-            systemd::extend_start(entry.stop_delay + STOP_TIMEOUT);
-            let _ = timeout_at(end, signals.next()).await;
+            systemd::extend_start(limits.followers + stop_delay + 2 * STOP_TIMEOUT);
+
+            // A request in flight is not cancelled: it could arrive after the removal.
+            input.send_replace(AnnouncerInput::Stopping);
+            sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
+            let _ = timeout(limits.outage, signals.next()).await;
+        };
+
+        tokio::select! {
+            result = announcing => result?,
+            () = controlling => {
+                let seconds = ttl.as_secs();
+                stderr::line(format_args!("etcdctl: cannot remove {key}; it expires within {seconds} s"));
+                return Ok(());
+            }
         }
-        publisher.finish().await;
-        result.map(drop)
+
+        let limit = follower_deadline
+            .get()
+            .saturating_duration_since(Instant::now());
+        tokio::select! {
+            () = parts.settling.wait_before_exit(limit) => {}
+            _ = signals.next() => {}
+        }
+        Ok(())
+    }
+
+    /// Publishes the health of the service. Never returns.
+    async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, status: &AnnouncerStatus<'_>) {
+        let Some(check) = &self.check else {
+            input.send_replace(AnnouncerInput::Running(Health::Passing));
+            return pending().await;
+        };
+
+        let mut tracker = Tracker::new(self.thresholds);
+        loop {
+            let result = check.run().await;
+            status.update_facts(|facts| facts.has_failed_check = result.is_err());
+            if let Some(progress) = tracker.record(result) {
+                stderr::line(progress);
+            }
+
+            let current = AnnouncerInput::Running(tracker.health().clone());
+            if *input.borrow() != current {
+                input.send_replace(current);
+            }
+            sleep(tracker.pause(self.intervals)).await;
+        }
+    }
+
+    fn to_facts(&self) -> AnnouncerFacts {
+        let check_period = self.check.as_ref().map_or(Duration::ZERO, |check| {
+            self.intervals.regular + check.timeout
+        });
+
+        AnnouncerFacts {
+            run: client::random_key().unwrap_or_default(),
+            unit: self.unit.map(String::from),
+            check_period_ms: check_period.as_millis().try_into().unwrap_or(u64::MAX),
+            redundant: self.redundant,
+            is_ephemeral: self.is_ephemeral,
+            ..AnnouncerFacts::default()
+        }
     }
 }
 
-/// Publishes the health of the service. Never returns.
-async fn monitor(
-    check: Option<Check<'_>>,
-    intervals: CheckIntervals,
-    thresholds: Thresholds,
-    state: &watch::Sender<AnnouncerInput>,
-) {
-    let Some(check) = check else {
-        state.send_replace(AnnouncerInput::Running(Health::Passing));
-        return pending().await;
-    };
-    let mut tracker = Tracker::new(thresholds);
-    loop {
-        if let Some(progress) = tracker.record(check.run().await) {
-            stderr::line(progress);
+/// The bounds of the waits in a stop.
+#[derive(Default)]
+struct StopLimits {
+    /// The time for removing the key, in addition to [`STOP_TIMEOUT`].
+    outage: Duration,
+    /// The time from the signal until followers are no longer awaited.
+    followers: Duration,
+}
+
+impl StopLimits {
+    fn of(trigger: StopTrigger, is_in_turn: bool) -> Self {
+        // Waiting would save no request, and would delay `Restart=` of the service.
+        if trigger == StopTrigger::ServiceEnded {
+            return Self::default();
         }
-        let current = AnnouncerInput::Running(tracker.health().clone());
-        if *state.borrow() != current {
-            state.send_replace(current);
+
+        let outage = if is_in_turn && trigger != StopTrigger::Shutdown {
+            TURN_OUTAGE_TIMEOUT
+        } else {
+            Duration::ZERO
+        };
+        Self {
+            outage,
+            followers: outage + FOLLOWER_STOP_TIMEOUT,
         }
-        sleep(tracker.pause(intervals)).await;
     }
 }

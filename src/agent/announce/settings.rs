@@ -21,6 +21,7 @@ pub(crate) const CHECKS: RangeInclusive<u64> = 1..=1000;
 pub(crate) enum Kind {
     Text,
     Api,
+    Boolean,
     /// A number in [`SECONDS`].
     Seconds,
     /// A number in [`DELAYS`].
@@ -29,8 +30,8 @@ pub(crate) enum Kind {
     Checks,
 }
 
-/// All settings, by the names of their arguments.
-pub(crate) const SETTINGS: [(&str, Kind); 10] = [
+/// All settings, by the names of their arguments, except `unit`, which `etcd-announce@.service` sets.
+pub(crate) const SETTINGS: [(&str, Kind); 12] = [
     ("key", Kind::Text),
     ("value", Kind::Text),
     ("api", Kind::Api),
@@ -41,6 +42,8 @@ pub(crate) const SETTINGS: [(&str, Kind); 10] = [
     ("check-failures", Kind::Checks),
     ("check-successes", Kind::Checks),
     ("stop-delay", Kind::Delay),
+    ("redundant", Kind::Boolean),
+    ("ephemeral", Kind::Boolean),
 ];
 
 /// Returns the variable of a setting.

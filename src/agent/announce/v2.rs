@@ -34,6 +34,7 @@ pub(super) struct Key<'a> {
     modified_index: Option<u64>,
     /// The index of the store at the last read or write.
     index: u64,
+    changed_at: u64,
     shared_write: Option<u64>,
 }
 
@@ -60,6 +61,7 @@ impl Key<'_> {
             .map_err(|error| AnnounceFailure::Unavailable(error.to_string()))?
             .node;
         self.modified_index = Some(node.modified_index);
+        self.changed_at = node.modified_index;
         self.index = node.modified_index.max(response.index.unwrap_or(0));
         Ok(node)
     }
@@ -79,6 +81,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             can_refresh: false,
             modified_index: None,
             index: 0,
+            changed_at: 0,
             shared_write: None,
         }
     }
@@ -98,6 +101,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             return Ok(Found::Own);
         }
         if !response.is_success() {
+            self.changed_at = response.index.unwrap_or(self.index);
             return Ok(Found::Missing);
         }
         let node = self.note(&response)?;
@@ -152,6 +156,11 @@ impl<'a> Keyspace<'a> for Key<'a> {
             ..Delete::default()
         };
         let response = self.send(&delete.request(self.entry.key), &CHANGED).await?;
+
+        self.changed_at = match response.event() {
+            Ok(event) => event.node.modified_index,
+            Err(_) => response.index.unwrap_or(self.index),
+        };
         Ok(response.is_success() || self.modified_index.is_none())
     }
 
@@ -184,6 +193,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             index: self.index,
             shared_write: self.shared_write,
         }
+    }
+
+    fn changed_at(&self) -> u64 {
+        self.changed_at
     }
 
     fn client(&self) -> &Arc<Client> {

@@ -138,7 +138,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             }],
             failure: Vec::new(),
         };
-        Ok(self.call(&txn).await?.succeeded)
+
+        let response = self.call(&txn).await?;
+        self.note(response.header.as_ref());
+        Ok(response.succeeded)
     }
 
     async fn release(&mut self) {
@@ -172,6 +175,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             index: self.revision.cast_unsigned(),
             shared_write: self.shared_write,
         }
+    }
+
+    fn changed_at(&self) -> u64 {
+        self.revision.cast_unsigned()
     }
 
     fn client(&self) -> &Arc<Client> {

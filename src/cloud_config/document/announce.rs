@@ -4,7 +4,7 @@ use crate::agent::announce::settings::{self, CHECKS, DELAYS, Kind, SECONDS, SETT
 use crate::agent::hook::Api;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted, suggestion};
-use crate::cloud_config::scalar::parse_integer;
+use crate::cloud_config::scalar::{parse_bool, parse_integer};
 use crate::duration::{self, Unit};
 
 use super::Variables;
@@ -75,6 +75,10 @@ fn value(entry: &Entry<'_>, kind: Kind, report: &mut Report) -> Option<String> {
         Kind::Text => return Some(text.clone()),
         Kind::Api if Api::from_name(text).is_some() => return Some(text.clone()),
         Kind::Api => Api::NAMES.join(" or "),
+        Kind::Boolean => match parse_bool(text) {
+            Some(value) => return Some(value.to_string()),
+            None => String::from("true or false"),
+        },
         Kind::Seconds | Kind::Delay | Kind::Checks => {
             let (range, unit) = if kind == Kind::Seconds {
                 (SECONDS, "seconds")

@@ -1,0 +1,260 @@
+//! The wait after a write or a removal of the key, until the stop delay has passed and the followers have applied the change.
+
+use std::cell::Cell;
+use std::future::pending;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::keyspace::Entry;
+use super::status::{AnnouncerStatus, describe_follower};
+use crate::client::Client;
+use crate::client::fleet::FleetError;
+use crate::fleet::report::{FollowerProgress, PendingFollower};
+use crate::host::stderr;
+
+/// The longest time for which a slow follower delays a return.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The longest time for which a slow follower delays a stop. Its reload may be queued behind that very stop.
+pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The part of the stop delay that must follow the confirmation. A reload command may only signal the balancer, which then
+/// keeps its old backends for a moment.
+const RELOAD_MARGIN: Duration = Duration::from_secs(1);
+
+/// The timeout of one request, which a member ends within a second.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The delay after a request that failed.
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// The kind of a change of the key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transition {
+    Return,
+    Withdrawal,
+}
+
+#[derive(Clone, Copy)]
+struct UnsettledChange {
+    transition: Transition,
+    /// The index or revision that followers must reach.
+    index: u64,
+    made_at: Instant,
+}
+
+/// The progress of the last change of the key.
+pub(super) struct Settling<'a> {
+    client: &'a Client,
+    entry: Entry<'a>,
+    status: &'a AnnouncerStatus<'a>,
+    change: watch::Sender<Option<UnsettledChange>>,
+    /// The time of the change or, if that is later, of the last sign of a cluster outage.
+    followable_since: Cell<Instant>,
+    /// Whether the wait for the followers has ended, so that only the stop delay is left.
+    is_confirmed: Cell<bool>,
+    /// Whether all followers that are still awaited are failing.
+    is_stuck: watch::Sender<bool>,
+}
+
+impl<'a> Settling<'a> {
+    pub(super) fn new(
+        client: &'a Client,
+        entry: Entry<'a>,
+        status: &'a AnnouncerStatus<'a>,
+    ) -> Self {
+        Self {
+            client,
+            entry,
+            status,
+            change: watch::Sender::new(None),
+            followable_since: Cell::new(Instant::now()),
+            is_confirmed: Cell::new(false),
+            is_stuck: watch::Sender::new(false),
+        }
+    }
+
+    /// Starts the wait for a change, in place of any earlier one.
+    pub(super) fn begin(&self, transition: Transition, index: u64) {
+        let made_at = Instant::now();
+        self.followable_since.set(made_at);
+        self.is_confirmed.set(false);
+        self.is_stuck.send_replace(false);
+        self.change.send_replace(Some(UnsettledChange {
+            transition,
+            index,
+            made_at,
+        }));
+        self.status.set_settling(true);
+    }
+
+    pub(super) fn end(&self) {
+        self.change.send_replace(None);
+        self.status.set_settling(false);
+    }
+
+    pub(super) fn is_pending(&self) -> bool {
+        self.change.borrow().is_some()
+    }
+
+    /// Follows each change until it has settled. Never returns.
+    pub(super) async fn run<T>(&self) -> T {
+        let mut changes = self.change.subscribe();
+        loop {
+            let change = *changes.borrow_and_update();
+            tokio::select! {
+                // Look for a newer change first, so that the end of an older one cannot settle it.
+                biased;
+                _ = changes.changed() => {}
+                () = self.settle(change) => self.end(),
+            }
+        }
+    }
+
+    /// Waits for the rest of the stop delay, and up to `limit` for the followers that work.
+    pub(super) async fn wait_before_exit(&self, limit: Duration) {
+        let Some(change) = *self.change.borrow() else {
+            return;
+        };
+
+        let mut changes = self.change.subscribe();
+        let mut is_stuck = self.is_stuck.subscribe();
+        tokio::select! {
+            _ = changes.wait_for(Option::is_none) => {}
+            _ = is_stuck.wait_for(|is_stuck| *is_stuck) => {}
+            _ = timeout(limit, self.wait_for_stop_timeout()) => {}
+        }
+        sleep_until(change.made_at + self.entry.stop_delay).await;
+
+        if !self.is_confirmed.get() && !limit.is_zero() {
+            self.warn_of_follower("removal");
+        }
+    }
+
+    async fn wait_for_stop_timeout(&self) {
+        while self.followable_since.get().elapsed() < FOLLOWER_STOP_TIMEOUT {
+            sleep_until(self.followable_since.get() + FOLLOWER_STOP_TIMEOUT).await;
+        }
+    }
+
+    async fn settle(&self, change: Option<UnsettledChange>) {
+        let Some(change) = change else {
+            return pending().await;
+        };
+
+        let confirming = self.wait_for_followers(change);
+        if change.transition == Transition::Withdrawal {
+            confirming.await;
+        } else if timeout_at(change.made_at + RETURN_TIMEOUT, confirming)
+            .await
+            .is_err()
+        {
+            self.warn_of_follower("announcement");
+        }
+
+        self.is_confirmed.set(true);
+        self.status.set_awaited(None);
+        sleep(RELOAD_MARGIN.min(self.entry.stop_delay)).await;
+        sleep_until(change.made_at + self.entry.stop_delay).await;
+    }
+
+    async fn wait_for_followers(&self, change: UnsettledChange) {
+        while let Some(progress) = self.fetch_progress(change.index).await {
+            let is_complete = match change.transition {
+                Transition::Return => progress.is_confirmed_or_failing(),
+                Transition::Withdrawal => progress.is_confirmed(),
+            };
+            if is_complete {
+                return;
+            }
+
+            let has_delay_passed = change.made_at.elapsed() >= self.entry.stop_delay;
+            let awaited = select_awaited(&progress, has_delay_passed);
+            self.is_stuck
+                .send_replace(awaited.is_some_and(|follower| follower.is_failing));
+            self.status.set_awaited(awaited.cloned());
+        }
+    }
+
+    /// Asks until a member responds. Returns none if that member cannot tell, so that only the stop delay applies.
+    async fn fetch_progress(&self, index: u64) -> Option<FollowerProgress> {
+        let Entry { api, key, .. } = self.entry;
+        loop {
+            match timeout(
+                REQUEST_TIMEOUT,
+                self.client.wait_for_followers(api, key, index),
+            )
+            .await
+            {
+                Ok(Ok(progress)) => {
+                    if progress.lacks_reports {
+                        self.followable_since.set(Instant::now());
+                    }
+                    return Some(progress);
+                }
+                Ok(Err(FleetError::Unsupported | FleetError::Denied)) => return None,
+                Ok(Err(_)) => {}
+                Err(_) => self.client.prefer_next(),
+            }
+
+            self.followable_since.set(Instant::now());
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    fn warn_of_follower(&self, change: &str) {
+        let awaited = self.status.awaited();
+        let subject = awaited
+            .as_ref()
+            .map_or_else(|| String::from("the cluster"), describe_follower);
+        stderr::line(format_args!(
+            "warning: {subject} has not confirmed the {change} of {}; continuing without it",
+            self.entry.key
+        ));
+    }
+}
+
+/// Selects the follower to report. A failing follower is reported only when nothing else is awaited, so that a drain, a
+/// reboot or a turn that may ignore the failure can continue at once.
+pub(crate) fn select_awaited(
+    progress: &FollowerProgress,
+    has_delay_passed: bool,
+) -> Option<&PendingFollower> {
+    if has_delay_passed && progress.is_confirmed_or_failing() {
+        return progress.pending.first();
+    }
+    progress
+        .pending
+        .iter()
+        .find(|follower| !follower.is_failing)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_follower_is_reported_only_when_nothing_else_is_awaited() {
+        for (hosts, lacks_reports, has_delay_passed, expected) in [
+            (&["failing", "slow"][..], false, true, Some("slow")),
+            (&["failing"], false, false, None),
+            (&["failing"], true, true, None),
+            (&["failing"], false, true, Some("failing")),
+        ] {
+            let pending = hosts.iter().map(|host| PendingFollower {
+                host: host.to_string(),
+                hook: String::from("nginx"),
+                is_failing: *host == "failing",
+            });
+            let progress = FollowerProgress {
+                pending: pending.collect(),
+                lacks_reports,
+            };
+
+            let awaited = select_awaited(&progress, has_delay_passed);
+            assert_eq!(awaited.map(|follower| follower.host.as_str()), expected);
+        }
+    }
+}

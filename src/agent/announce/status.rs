@@ -1,0 +1,136 @@
+//! The status of an announcer: in the report of its host, on stderr, and for systemd.
+
+use std::cell::RefCell;
+
+use super::health::Health;
+use super::keyspace::Entry;
+use crate::client::report::Publisher;
+use crate::fleet::report::{AnnouncerFacts, CUT_OFF, Item, Items, Level, PendingFollower};
+use crate::host::stderr::{self, escape_controls};
+use crate::host::systemd;
+
+/// The status that the concurrent parts of an announcer share.
+pub(super) struct AnnouncerStatus<'a> {
+    publisher: &'a Publisher,
+    item: RefCell<Item>,
+    /// The status line, without the awaited follower.
+    line: RefCell<String>,
+}
+
+impl<'a> AnnouncerStatus<'a> {
+    /// Creates the status of a starting announcer. A key below `/services/NAME` is listed as NAME.
+    pub(super) fn new(publisher: &'a Publisher, entry: Entry<'_>, facts: AnnouncerFacts) -> Self {
+        let below = entry
+            .key
+            .strip_prefix("/services/")
+            .and_then(|rest| rest.split_once('/'));
+        let name = below.map_or(entry.key, |(name, _)| name);
+
+        let item = Item {
+            api: Some(entry.api),
+            stop_delay: Some(entry.stop_delay.as_secs()).filter(|seconds| *seconds > 0),
+            announcer: Some(facts),
+            ..Item::new(name, "starting", Level::Warning).with_key(entry.key)
+        };
+        Self {
+            publisher,
+            item: RefCell::new(item),
+            line: RefCell::default(),
+        }
+    }
+
+    pub(super) fn set_state(&self, state: &str, level: Level, detail: &str) {
+        self.update(|item| {
+            item.state = state.to_owned();
+            item.level = level;
+            item.detail = detail.to_owned();
+            item.is_failing = None;
+        });
+    }
+
+    /// Sets the state of a service that a drain or a turn keeps out, whatever its health.
+    pub(super) fn set_kept_out(&self, state: &str, health: &Health) {
+        let failure = match health {
+            Health::Failing(reason) => Some(reason.to_string()),
+            Health::Passing | Health::Unknown => None,
+        };
+
+        self.update(|item| {
+            item.state = state.to_owned();
+            item.level = Level::Ok;
+            item.is_failing = Some(failure.is_some());
+            item.detail = failure.unwrap_or_default();
+        });
+    }
+
+    pub(super) fn set_settling(&self, is_settling: bool) {
+        self.update(|item| item.is_settling = is_settling);
+        self.set_awaited(None);
+    }
+
+    pub(super) fn awaited(&self) -> Option<PendingFollower> {
+        self.item.borrow().announcer.as_ref()?.waits_for.clone()
+    }
+
+    pub(super) fn set_awaited(&self, follower: Option<PendingFollower>) {
+        if follower == self.awaited() {
+            return;
+        }
+
+        if let Some(follower) = &follower {
+            stderr::line(format_args!("waiting for {}", describe_follower(follower)));
+        }
+        self.update_facts(|facts| facts.waits_for = follower);
+        self.notify_systemd();
+    }
+
+    pub(super) fn update_facts(&self, change: impl FnOnce(&mut AnnouncerFacts)) {
+        self.update(|item| change(item.announcer.get_or_insert_default()));
+    }
+
+    /// Sets the status line, and logs it if it has changed.
+    pub(super) fn show(&self, line: String) {
+        if line != *self.line.borrow() {
+            stderr::line(&line);
+            self.line.replace(line);
+            self.notify_systemd();
+        }
+    }
+
+    fn notify_systemd(&self) {
+        let line = self.line.borrow();
+        match self.awaited() {
+            Some(follower) => systemd::status(&format!(
+                "{line}; waiting for {}",
+                describe_follower(&follower)
+            )),
+            None => systemd::status(&line),
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Item)) {
+        change(&mut self.item.borrow_mut());
+
+        // A reboot waits for a settling announcer however long that takes, but not for one that is cut off.
+        let mut item = self.item.borrow().clone();
+        item.is_settling &= item.state != CUT_OFF;
+        self.publisher.set(Items {
+            services: vec![item],
+            ..Items::default()
+        });
+    }
+}
+
+/// Returns a phrase such as "the failing hook nginx on lb1".
+pub(crate) fn describe_follower(follower: &PendingFollower) -> String {
+    let kind = if follower.is_failing {
+        "failing hook"
+    } else {
+        "hook"
+    };
+    escape_controls(&format!(
+        "the {kind} {} on {}",
+        follower.hook, follower.host
+    ))
+    .into()
+}

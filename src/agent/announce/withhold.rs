@@ -1,0 +1,341 @@
+//! The leases with which a hook keeps the services of its host from being announced during a turn.
+//!
+//! A lease is a file, so it needs neither the cluster nor the daemon, and it binds an announcer that starts later. The hook
+//! renews the lease, and announcers ignore one that has expired. Nobody locks these files.
+
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::io::{self, BufReader, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use nix::fcntl::OFlag;
+use nix::unistd::geteuid;
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::client::{Client, LocalDaemon};
+use crate::fleet::report::{Item, digest, to_json};
+use crate::host::{atomic_file, stderr};
+
+/// The directory for the packaged daemon. That of its socket belongs to the user etcd, and is removed when the daemon stops.
+const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
+
+const EXTENSION: &str = "lease";
+const FORMAT: u32 = 1;
+
+/// The lifetime of a lease that is not renewed. It outlasts `RestartSec` of the hook units.
+const LEASE_TTL: Duration = Duration::from_secs(15);
+
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The services that a hook withholds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Selection {
+    /// The labels of the keys that must be withdrawn now.
+    pub(crate) keys: Vec<String>,
+    /// The names of the services that may stay announced, but must not be announced anew.
+    pub(crate) names: Vec<String>,
+}
+
+/// A hook's hold on its lease. Dropping it releases the services.
+pub(crate) struct Withholding {
+    /// The file that a task renews. It is none after the end, and on a host without a daemon.
+    file: Arc<Mutex<Option<LeaseFile>>>,
+}
+
+/// The content of a lease file.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Lease {
+    format: u32,
+    pub(super) hook: String,
+    pub(super) selection: Selection,
+    /// The id of the boot whose monotonic clock `expires_at` refers to.
+    boot: String,
+    /// The deadline in seconds.
+    expires_at: u64,
+}
+
+struct LeaseFile {
+    directory: PathBuf,
+    hook: String,
+    selection: Selection,
+}
+
+impl Withholding {
+    /// Withholds services, and replaces any earlier lease of this hook. Even an empty selection tells announcers that a turn
+    /// is running, in which their stop waits longer for the cluster.
+    ///
+    /// # Errors
+    ///
+    /// The lease cannot be written, or other users can write its directory.
+    pub(crate) fn begin(client: &Client, hook: &str, selection: Selection) -> io::Result<Self> {
+        match find_directory(client) {
+            Some(directory) => Self::begin_in(directory, hook, selection),
+            None => Ok(Self {
+                file: Arc::default(),
+            }),
+        }
+    }
+
+    pub(super) fn begin_in(
+        directory: PathBuf,
+        hook: &str,
+        selection: Selection,
+    ) -> io::Result<Self> {
+        let file = LeaseFile {
+            directory,
+            hook: hook.to_owned(),
+            selection,
+        };
+        file.write()?;
+
+        let file = Arc::new(Mutex::new(Some(file)));
+        tokio::spawn(renew(Arc::clone(&file)));
+        Ok(Self { file })
+    }
+
+    /// Replaces the selection without a gap.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::begin`].
+    pub(crate) fn change(&self, selection: Selection) -> io::Result<()> {
+        if let Some(file) = &mut *lock(&self.file) {
+            file.selection = selection;
+            file.write()?;
+        }
+        Ok(())
+    }
+
+    /// Leaves the lease to expire, so that the next process of this hook can take it over.
+    pub(crate) fn abandon(self) {
+        *lock(&self.file) = None;
+    }
+}
+
+impl Drop for Withholding {
+    fn drop(&mut self) {
+        if let Some(file) = lock(&self.file).take() {
+            remove_lease(&file.directory, &file.hook);
+        }
+    }
+}
+
+/// Ends the lease that an earlier process of a hook has left.
+pub(crate) fn release(client: &Client, hook: &str) {
+    if let Some(directory) = find_directory(client) {
+        remove_lease(&directory, hook);
+    }
+}
+
+/// Returns whether the announcer of a service obeys leases. Announcers up to 0.3.0 do not.
+pub(crate) fn is_supported_by(service: &Item) -> bool {
+    service.announcer.is_some()
+}
+
+/// Returns the directory of the leases that belong to a client's daemon.
+pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
+    // Do not require the socket to exist, because the daemon may be restarting.
+    let socket = client
+        .local_daemon()
+        .socket()
+        .or_else(|| LocalDaemon::default_socket(true))?;
+
+    let is_packaged = ["/run/etcd", "/var/run/etcd"]
+        .iter()
+        .any(|runtime| Path::new(&socket.host).starts_with(runtime));
+    Some(if is_packaged {
+        PathBuf::from(PACKAGED_DIRECTORY)
+    } else {
+        PathBuf::from(format!("{}.withhold", socket.host))
+    })
+}
+
+/// Lists the leases that are in force, by the names of their hooks.
+pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
+    if !is_protected_directory(directory) {
+        return Vec::new();
+    }
+
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut leases: Vec<Lease> = entries
+        .filter_map(|entry| Lease::read(&entry.path()))
+        .collect();
+    leases.sort_by(|left, right| left.hook.cmp(&right.hook));
+    leases
+}
+
+impl Lease {
+    pub(super) fn time_left(&self) -> Duration {
+        Duration::from_secs(self.expires_at.saturating_sub(read_monotonic_seconds()))
+    }
+
+    /// Reads a file, and returns none unless it is a lease that is in force.
+    fn read(path: &Path) -> Option<Self> {
+        if path.extension()? != EXTENSION {
+            return None;
+        }
+
+        let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
+        let file = OpenOptions::new()
+            .read(true)
+            .custom_flags(flags.bits())
+            .open(path)
+            .ok()?;
+        if !is_protected(&file.metadata().ok()?) {
+            return None;
+        }
+
+        let lease: Self = serde_json::from_reader(BufReader::new(file)).ok()?;
+        if lease.format != FORMAT || lease.boot != read_boot_id() || lease.time_left().is_zero() {
+            return None;
+        }
+        Some(lease)
+    }
+}
+
+impl LeaseFile {
+    fn write(&self) -> io::Result<()> {
+        let lease = Lease {
+            format: FORMAT,
+            hook: self.hook.clone(),
+            selection: self.selection.clone(),
+            boot: read_boot_id(),
+            expires_at: read_monotonic_seconds() + LEASE_TTL.as_secs(),
+        };
+
+        // Let every user read the lease, because an announcer may run with `User=`.
+        let path = to_path(&self.directory, &self.hook);
+        create_directory(&self.directory)
+            .and_then(|()| atomic_file::write_unsynced(&path, &to_json(&lease), 0o644))
+            .map_err(|error| {
+                let directory = self.directory.display();
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot write to {directory}: {error}"),
+                )
+            })
+    }
+}
+
+/// Renews a lease until its hook releases or abandons it.
+async fn renew(file: Arc<Mutex<Option<LeaseFile>>>) {
+    loop {
+        sleep(RENEWAL_INTERVAL).await;
+
+        let Some(file) = &*lock(&file) else {
+            return;
+        };
+        if let Err(error) = file.write() {
+            stderr::line(format_args!(
+                "warning: the services of the hook {} may be announced early: {error}",
+                file.hook
+            ));
+        }
+    }
+}
+
+fn create_directory(directory: &Path) -> io::Result<()> {
+    match DirBuilder::new().mode(0o755).create(directory) {
+        // Set the mode again, because the umask applies to a new directory.
+        Ok(()) => fs::set_permissions(directory, Permissions::from_mode(0o755)),
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        Err(_) if is_protected_directory(directory) => Ok(()),
+        Err(_) => Err(io::Error::other(
+            "it is not a directory that only root can write; remove it",
+        )),
+    }
+}
+
+fn remove_lease(directory: &Path, hook: &str) {
+    // Ignore a failure, because the lease then expires.
+    let _ = fs::remove_file(to_path(directory, hook));
+}
+
+fn to_path(directory: &Path, hook: &str) -> PathBuf {
+    directory.join(format!("{:016x}.{EXTENSION}", digest(hook.as_bytes())))
+}
+
+fn is_protected_directory(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && is_protected(&found))
+}
+
+/// Returns whether only root and the user of this process can write a file. Both could stop this process anyway.
+fn is_protected(file: &fs::Metadata) -> bool {
+    let has_trusted_owner = file.uid() == 0 || file.uid() == geteuid().as_raw();
+    has_trusted_owner && file.mode() & 0o022 == 0
+}
+
+fn read_boot_id() -> String {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    id.trim().to_owned()
+}
+
+fn read_monotonic_seconds() -> u64 {
+    clock_gettime(ClockId::Monotonic).tv_sec.cast_unsigned()
+}
+
+fn lock(file: &Mutex<Option<LeaseFile>>) -> MutexGuard<'_, Option<LeaseFile>> {
+    file.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A hook and an announcer may be of different releases, so a later release must read this.
+    const FORMAT_1: &str = r#"{"format":1,"hook":"web","selection":{"keys":["v3:/a"],"names":["b"]},"boot":"BOOT","expiresAt":9999999999}"#;
+
+    #[test]
+    fn only_a_current_lease_that_others_cannot_write_is_in_force() {
+        let root = tempfile::tempdir().expect("a directory");
+        let directory = root.path().join("leases");
+        create_directory(&directory).expect("a directory");
+        let list_with = |text: &str, mode| {
+            let text = text.replace("BOOT", &read_boot_id());
+            atomic_file::write_unsynced(&directory.join("a.lease"), text.as_bytes(), mode)
+                .expect("a file");
+            list_leases(&directory)
+        };
+
+        assert!(list_with(FORMAT_1, 0o664).is_empty());
+        for (valid, invalid) in [
+            ("BOOT", "earlier"),
+            ("9999999999", "1"),
+            (":1,", ":2,"),
+            ("}", ""),
+        ] {
+            assert!(
+                list_with(&FORMAT_1.replace(valid, invalid), 0o644).is_empty(),
+                "{valid}"
+            );
+        }
+
+        let leases = list_with(FORMAT_1, 0o644);
+        assert_eq!(leases[0].selection.keys, ["v3:/a"]);
+        assert_eq!(leases[0].selection.names, ["b"]);
+
+        fs::set_permissions(&directory, Permissions::from_mode(0o777)).expect("a mode");
+        assert!(list_leases(&directory).is_empty());
+        assert!(create_directory(&directory).is_err());
+    }
+
+    #[tokio::test]
+    async fn an_abandoned_lease_stays_until_a_successor_releases_it() {
+        let root = tempfile::tempdir().expect("a directory");
+        let directory = root.path().join("leases");
+        let begin = || {
+            Withholding::begin_in(directory.clone(), "web", Selection::default()).expect("a lease")
+        };
+
+        begin().abandon();
+        assert_eq!(list_leases(&directory).len(), 1);
+
+        drop(begin());
+        assert!(list_leases(&directory).is_empty());
+    }
+}

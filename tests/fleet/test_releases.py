@@ -70,7 +70,15 @@ def as_client(fleet, name, *arguments, status=0):
 def check_access(fleet):
     [member] = fleet.members
     recorded = json.loads((fleet.folder / "enrolled.json").read_text())
-    assert narrow(json.loads(member.ctl("-o", "json", "host", "list", "--enrolled")), recorded) == recorded
+    listed = narrow(json.loads(member.ctl("-o", "json", "host", "list", "--enrolled")), recorded)
+
+    # Members store one use of a worker's key for each hour. The keys of the clients are used below.
+    for host in recorded["hosts"] + listed["hosts"]:
+        last_use = host.pop("lastUsed", None)
+        if last_use and host["role"] == "worker":
+            host["hourOfLastUse"] = last_use.partition(":")[0]
+
+    assert listed == recorded
     assert "new disk" in member.ctl("host", "show", "n1")
 
     assert as_client(fleet, "laptop", "get", "/config/app/value") == "bad\n"

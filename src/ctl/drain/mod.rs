@@ -1,20 +1,30 @@
 //! `etcdctl host drain` and `host resume`.
 
+mod followers;
 mod remaining;
 
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
+use tokio::time::sleep;
 
+use self::remaining::{DrainRemainder, WithdrawalWatch};
 use super::security::auth::{self, print_done};
 use super::session::Session;
 use super::{Exit, GlobalOptions, args, session};
 use crate::agent::drain::DrainWatch;
+use crate::agent::reboot::describe_wait;
+use crate::client::Fault;
 use crate::fleet::report::view::Presence;
-use crate::fleet::rollout::Cause;
+use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::{Cause, ListedBlocker, Verdict};
+use crate::host::stderr::{self, escape_controls};
 
 /// The time for a host to withdraw its keys, or for them to expire with the default TTL.
 const PATIENCE: Duration = Duration::from_secs(35);
+
+/// The time between two requests for a drain that must wait.
+const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// Creates the observer of this host's drains.
 pub(super) fn watch_drains(session: &Session) -> DrainWatch {
@@ -32,15 +42,16 @@ pub(super) fn commands() -> [Command; 2] {
             .after_help(
                 "Example: etcdctl host drain w2 --reason 'new disk'\n\
                  The drain outlasts restarts and reboots. It acts on etcdctl announce and etcdctl with-lock; the services \
-                 themselves and etcd keep running, and rollouts skip the host. The command returns when the keys are gone and their \
-                 stop delay has passed. It lists the keys and locks that remain, and exits with 4 if a host that reports is \
-                 still announced after 35 s.",
+                 themselves and etcd keep running, and rollouts skip the host. The command waits while the only other instance of a \
+                 service is in a turn or a reboot, and warns if it takes the last healthy instance. It returns when the keys are gone, \
+                 their stop delay has passed, and the hooks that follow them have applied that. It lists the keys and locks that \
+                 remain. It exits with 4 if such a hook is failing, or if a host that reports is still announced after 35 s.",
             )
             .args([
                 name(),
                 args::option("reason", "TEXT", "Reason, which host list and the status of the units show.")
                     .default_value("no reason given"),
-                args::switch("force", "Accept a name that host list does not show."),
+                args::switch("force", "Drain despite another host's turn or reboot, or a failing follower. Also accept a name that host list does not show."),
             ]),
         Command::new("resume")
             .about("End the drain of a host.")
@@ -55,11 +66,16 @@ pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> R
     session::run(global, async |session| {
         let message = if verb == "drain" {
             let reason = args::text(matches, "reason").unwrap_or_default();
-            let done = drain(session, name, reason, matches.get_flag("force")).await?;
             let patience = global
                 .total_timeout
                 .map_or(PATIENCE, |total| PATIENCE.min(total / 2));
-            wait_for_withdrawal(session, name, patience, done).await?
+            let drain = OperatorDrain {
+                session,
+                name,
+                reason,
+                is_forced: matches.get_flag("force"),
+            };
+            drain.run(patience).await?
         } else {
             resume(session, name).await?
         };
@@ -67,43 +83,119 @@ pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> R
     })
 }
 
-async fn drain(
-    session: &Session,
-    name: &str,
-    reason: &str,
+/// One run of `host drain`.
+struct OperatorDrain<'a> {
+    session: &'a Session,
+    name: &'a str,
+    reason: &'a str,
     is_forced: bool,
-) -> Result<String, Exit> {
-    let state = find_state(session, name).await?;
-    if state.is_none() && !is_forced {
-        return Err(Exit::refused(format!(
-            "no host {name:?} is known; see etcdctl host list, or drain it in advance with --force"
-        )));
+}
+
+impl OperatorDrain<'_> {
+    /// Drains the host, waits for its withdrawals, and returns the message for the operator.
+    async fn run(&self, patience: Duration) -> Result<String, Exit> {
+        let name = self.name;
+        let view = self.session.client.read_fleet().await?;
+        let done = match view.host(name).map(|host| host.state) {
+            None if !self.is_forced => {
+                return Err(Exit::refused(format!(
+                    "no host {name:?} is known; see etcdctl host list, or drain it in advance with --force"
+                )));
+            }
+            Some(Presence::Reporting) => format!("Host {name} drained"),
+            Some(_) | None => format!(
+                "Host {name} drained; it does not report now, and complies once its etcd does"
+            ),
+        };
+
+        self.request().await?;
+        let watch = WithdrawalWatch::new(&self.session.client, name);
+        let left = watch.wait(patience, self.is_forced).await.map_err(|exit| {
+            Exit::refused(format!(
+                "{done}, but its keys cannot be checked: {}",
+                exit.reason()
+            ))
+        })?;
+
+        let message = describe_remainder(done, &left)?;
+        self.check_followers(&left)?;
+        Ok(message)
     }
-    session
-        .client
-        .set_drain(Some(name), Cause::Operator, Some(reason))
-        .await?;
-    Ok(if state == Some(Presence::Reporting) {
-        format!("Host {name} drained")
-    } else {
-        format!("Host {name} drained; it does not report now, and complies once its etcd does")
-    })
+
+    /// Asks for the drain until the cluster accepts it. Fails if the wait would need a repair.
+    async fn request(&self) -> Result<(), Exit> {
+        let &Self {
+            session,
+            name,
+            reason,
+            is_forced,
+        } = self;
+        let mut shown = String::new();
+
+        loop {
+            let cause = match session
+                .client
+                .ask_drain(Some(name), reason, is_forced)
+                .await
+            {
+                Ok(response) => {
+                    let Verdict::Wait(obstacle) = &response.verdict else {
+                        if let Some(blocker) = &response.blocker {
+                            warn_of_harm(blocker);
+                        }
+                        return Ok(());
+                    };
+
+                    let cause = describe_wait(obstacle, response.blocker.as_ref());
+                    if response.blocker.is_some_and(|blocker| blocker.is_stuck) {
+                        return Err(Exit::refused(format!(
+                            "Host {name} is not drained: {cause}"
+                        )));
+                    }
+                    cause
+                }
+                // Keep waiting, because the awaited reboot may be that of a member.
+                Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
+                    String::from("the cluster is not available")
+                }
+                Err(error) => return Err(error.into()),
+            };
+
+            if cause != shown {
+                stderr::line(escape_controls(&format!("waiting: {cause}")));
+                shown = cause;
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// Fails if a follower has missed a withdrawal that it must apply, and warns of the other withdrawals.
+    fn check_followers(&self, left: &DrainRemainder) -> Result<(), Exit> {
+        let name = self.name;
+        for withdrawal in &left.unconfirmed {
+            let fault = withdrawal.describe();
+            if withdrawal.is_required && !self.is_forced {
+                let resume = format_host_command("resume", name);
+                return Err(Exit::refused(format!(
+                    "Host {name} drained, but {fault}; repair that hook and repeat this command, or run {resume}"
+                )));
+            }
+            stderr::line(format_args!("warning: {fault}"));
+        }
+        Ok(())
+    }
+}
+
+fn warn_of_harm(blocker: &ListedBlocker) {
+    let warning = match &blocker.consequence {
+        Some(consequence) => format!("warning: this drain {consequence}: {}", blocker.reason),
+        None => format!("warning: {}", blocker.reason),
+    };
+    stderr::line(escape_controls(&warning));
 }
 
 /// Returns the message `done` with the keys and locks that remain. Fails if a running host is still announced.
-async fn wait_for_withdrawal(
-    session: &Session,
-    name: &str,
-    patience: Duration,
-    done: String,
-) -> Result<String, Exit> {
-    let left = remaining::wait(&session.client, name, patience).await;
-    let left = left.map_err(|exit| {
-        Exit::refused(format!(
-            "{done}, but its keys cannot be checked: {}",
-            exit.reason()
-        ))
-    })?;
+fn describe_remainder(done: String, left: &DrainRemainder) -> Result<String, Exit> {
     if left.keys.is_empty() && left.others.is_empty() {
         return Ok(done);
     }

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::followers::UnconfirmedWithdrawal;
 use crate::agent::lock::DRAIN_GRACE;
 use crate::api::Api;
 use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
-use crate::client::{Client, Error, Get, Node};
+use crate::client::{Answer, Client, Error, Get, Node};
 use crate::ctl::Exit;
 use crate::fleet::report::view::{Host, Presence, View};
 use crate::fleet::report::{ANNOUNCED, HOLDING, Item, NOT_RUNNING};
+use crate::host::stderr;
 use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -37,60 +39,130 @@ pub(super) struct DrainRemainder {
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host reports, and so could have complied.
     pub(super) is_reporting: bool,
+    pub(super) unconfirmed: Vec<UnconfirmedWithdrawal>,
 }
 
-/// Waits until the keys of a host have been gone for their stop delay. Gives up if one exists after `patience`.
-pub(super) async fn wait(
-    client: &Client,
-    name: &str,
-    patience: Duration,
-) -> Result<DrainRemainder, Exit> {
-    let start = Instant::now();
-    let (mut suspects, mut gone_since, mut delay) = (None, None, Duration::ZERO);
-    loop {
-        let view = client.read_fleet().await?;
-        let Some(host) = view.host(name) else {
+/// The key of a service in the store.
+enum KeyState {
+    /// It is still announced, as after a crash or while its host is cut off.
+    Announced,
+    /// It is not announced at this index or revision.
+    Gone { index: u64 },
+}
+
+/// An observer of one host's keys and locks.
+pub(super) struct WithdrawalWatch<'a> {
+    client: &'a Client,
+    name: &'a str,
+    /// The keys and directories that may have unreported keys of the host; none before the first search.
+    suspects: Option<BTreeSet<String>>,
+    /// The longest stop delay of the host's announcers.
+    stop_delay: Duration,
+}
+
+impl<'a> WithdrawalWatch<'a> {
+    pub(super) fn new(client: &'a Client, name: &'a str) -> Self {
+        Self {
+            client,
+            name,
+            suspects: None,
+            stop_delay: Duration::ZERO,
+        }
+    }
+
+    /// Waits until the keys have been gone for their stop delay, and the working followers have applied that. After
+    /// `patience`, it gives up on the keys and, if the drain `is_forced`, on the followers.
+    pub(super) async fn wait(
+        mut self,
+        patience: Duration,
+        is_forced: bool,
+    ) -> Result<DrainRemainder, Exit> {
+        let start = Instant::now();
+        let mut gone_since = None;
+        let mut shown = BTreeSet::new();
+
+        loop {
+            let left = self.read_remainder().await?;
+            let is_late = start.elapsed() >= patience;
+
+            let awaited = left
+                .unconfirmed
+                .iter()
+                .find(|withdrawal| !withdrawal.is_stuck());
+            if let Some(withdrawal) = awaited
+                && withdrawal.follower.is_some()
+                && shown.insert(withdrawal.describe())
+            {
+                stderr::line(format_args!("waiting: {}", withdrawal.describe()));
+            }
+
+            let has_ended = if left.keys.is_empty() {
+                let has_delay_passed =
+                    gone_since.get_or_insert_with(Instant::now).elapsed() >= self.stop_delay;
+                let awaits_others =
+                    !left.others.is_empty() && start.elapsed() < patience.min(SHORT_PATIENCE);
+                let awaits_followers = awaited.is_some() && !(is_forced && is_late);
+                has_delay_passed && !awaits_others && !awaits_followers
+            } else {
+                gone_since = None;
+                is_late
+            };
+            if has_ended {
+                return Ok(left);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn read_remainder(&mut self) -> Result<DrainRemainder, Exit> {
+        let view = self.client.read_fleet().await?;
+        let Some(host) = view.host(self.name) else {
             return Ok(DrainRemainder::default());
         };
         let mut left = DrainRemainder {
             is_reporting: host.state == Presence::Reporting,
             ..DrainRemainder::default()
         };
-        let places = suspects.get_or_insert_with(|| list_directories(&view));
-        for node in read_expiring(client, std::mem::take(places)).await? {
+
+        let places = self.suspects.get_or_insert_with(|| list_directories(&view));
+        for node in read_expiring(self.client, std::mem::take(places)).await? {
             if let Some((key, description)) = attribute(&node, host, &view) {
                 left.others.insert(key.to_owned(), description);
                 places.insert(node.key);
             }
         }
+
         for service in &host.items.services {
             if service.state != NOT_RUNNING {
-                delay = delay.max(Duration::from_secs(service.stop_delay.unwrap_or(0)));
+                self.stop_delay = self
+                    .stop_delay
+                    .max(Duration::from_secs(service.stop_delay.unwrap_or(0)));
             }
+
             if service.state == ANNOUNCED {
                 left.keys.insert(
                     service.label(),
                     format!("its announcer still reports {ANNOUNCED:?}"),
                 );
-            } else if !is_of_other(service.key_or_name(), host, &view)
-                && exists(client, service).await?
-            {
-                left.keys.insert(service.label(), STILL_SET.to_owned());
+                continue;
             }
+
+            let index = if is_of_other(service.key_or_name(), host, &view) {
+                None
+            } else if let KeyState::Gone { index } = read_key(self.client, service).await? {
+                Some(index)
+            } else {
+                left.keys.insert(service.label(), STILL_SET.to_owned());
+                continue;
+            };
+            left.unconfirmed.extend(
+                UnconfirmedWithdrawal::find(self.client, &view, host, service, index).await?,
+            );
         }
+
         left.others.retain(|key, _| !left.keys.contains_key(key));
         left.others.extend(list_held(host));
-        let has_ended = if left.keys.is_empty() {
-            gone_since.get_or_insert_with(Instant::now).elapsed() >= delay
-                && (left.others.is_empty() || start.elapsed() >= patience.min(SHORT_PATIENCE))
-        } else {
-            gone_since = None;
-            start.elapsed() >= patience
-        };
-        if has_ended {
-            return Ok(left);
-        }
-        sleep(POLL_INTERVAL).await;
+        Ok(left)
     }
 }
 
@@ -111,24 +183,41 @@ fn list_directories(view: &View) -> BTreeSet<String> {
     directories.into_iter().map(String::from).collect()
 }
 
-/// Returns whether the key of a service exists, as it does after a crash or while its host is cut off.
-async fn exists(client: &Client, service: &Item) -> Result<bool, Exit> {
-    let key = service.key_or_name().to_owned();
+async fn read_key(client: &Client, service: &Item) -> Result<KeyState, Exit> {
+    let key = service.key_or_name();
     if service.api != Some(Api::V3) {
-        return Ok(!read_expiring(client, BTreeSet::from([key]))
-            .await?
-            .is_empty());
+        let response = client.send(&Get::default().request(key)).await?;
+        return Ok(match to_node(&response)? {
+            Some(node) if node.ttl.is_some() => KeyState::Announced,
+            Some(_) | None => KeyState::Gone {
+                index: response.index.unwrap_or(0),
+            },
+        });
     }
+
     let range = RangeRequest {
-        key: key.into(),
+        key: key.to_owned().into(),
         ..RangeRequest::default()
     };
-    Ok(client
-        .call(&range)
-        .await?
-        .kvs
-        .iter()
-        .any(|found| found.lease != 0))
+    let response = client.call(&range).await?;
+    if response.kvs.iter().any(|found| found.lease != 0) {
+        return Ok(KeyState::Announced);
+    }
+    let index = response
+        .header
+        .map_or(0, |header| header.revision.cast_unsigned());
+    Ok(KeyState::Gone { index })
+}
+
+/// Returns the node in the response to a read, or none if the key does not exist.
+fn to_node(response: &Answer) -> Result<Option<Node>, Exit> {
+    match response.event() {
+        Ok(event) => Ok(Some(event.node)),
+        Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
+            Ok(None)
+        }
+        Err(_) => Err(Exit::from_answer(response)),
+    }
 }
 
 /// Reads the values with a TTL at and in these keys.
@@ -140,12 +229,9 @@ async fn read_expiring(client: &Client, keys: BTreeSet<String>) -> Result<Vec<No
             ..Get::default()
         };
         let response = client.send(&get.request(&key)).await?;
-        match response.event() {
-            Ok(event) => nodes.push(event.node),
-            Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {}
-            Err(_) => return Err(Exit::from_answer(&response)),
-        }
+        nodes.extend(to_node(&response)?);
     }
+
     while let Some(node) = nodes.pop() {
         if node.dir {
             nodes.extend(node.nodes);

@@ -524,7 +524,7 @@ fn parallel_runs_do_not_conflict() {
     fs::write(&input, text).expect("a file");
     let document = [String::from("--from-file"), input.display().to_string()];
     let run = || host.run(&case(""), &document, &[]);
-    let lock = fs::File::open(host.path("/")).expect("the root");
+    let lock = fs::File::create(host.path("/.etcd-cloudinit.lock")).expect("a file");
     lock.lock().expect("the lock");
     let outputs: Vec<Output> = std::thread::scope(|scope| {
         let runs: Vec<_> = (0..4).map(|_| scope.spawn(run)).collect();

@@ -38,7 +38,7 @@ pub struct Host<'o> {
     /// Whether the host was changed.
     pub(super) has_changed: bool,
     /// Held until the host is dropped.
-    lock: Option<fs::File>,
+    lock: Option<lock::RunLock>,
 }
 
 /// Maximum size of a system file that is read, in bytes.

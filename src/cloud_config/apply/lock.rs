@@ -1,10 +1,10 @@
 //! The lock that excludes other runs: two at once would plan from the same state and overwrite each other's
 //! changes.
 
-use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
-use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
@@ -13,18 +13,74 @@ use crate::host::stderr;
 /// The directory of the lock of the running host. Only root may open the lock, so that no user can block runs.
 const DIRECTORY: &str = "run/etcd-cloudinit";
 
-/// Takes the lock, waiting until no other run holds it. It is released when the file is dropped.
+/// The lock below another root. It exists only during a run, so that it does not end up in an image.
+const TEMPORARY_FILE: &str = ".etcd-cloudinit.lock";
+
+/// The lock of one run, which is released when it is dropped.
+pub(super) struct RunLock {
+    _file: File,
+    /// The file to remove at the end.
+    temporary: Option<PathBuf>,
+}
+
+impl Drop for RunLock {
+    fn drop(&mut self) {
+        if let Some(path) = &self.temporary {
+            let _ = fs::remove_file(path);
+        }
+    }
+}
+
+/// Takes the lock, waiting until no other run holds it.
 ///
 /// # Errors
 ///
 /// The lock file cannot be created, opened or locked.
-pub(super) fn take(root: &Path, is_host: bool) -> io::Result<File> {
-    // Below another root no lock file is left over: the root directory is the lock.
+pub(super) fn take(root: &Path, is_host: bool) -> io::Result<RunLock> {
     let file = if is_host {
-        open(root)?
+        let directory = root.join(DIRECTORY);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o755)
+            .create(&directory)?;
+        open(&directory.join("lock"))?
     } else {
-        File::open(root)?
+        match take_temporary(root.join(TEMPORARY_FILE)) {
+            // Lock the root directory itself if only its subdirectories can be written.
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+                ) =>
+            {
+                File::open(root)?
+            }
+            result => return result,
+        }
     };
+
+    Ok(RunLock {
+        _file: wait_for_lock(file)?,
+        temporary: None,
+    })
+}
+
+fn take_temporary(path: PathBuf) -> io::Result<RunLock> {
+    loop {
+        let file = wait_for_lock(open(&path)?)?;
+
+        // Start again if the previous run has removed this file, because a third run could lock a new one.
+        let inode = file.metadata()?.ino();
+        if fs::symlink_metadata(&path).is_ok_and(|current| current.ino() == inode) {
+            return Ok(RunLock {
+                _file: file,
+                temporary: Some(path),
+            });
+        }
+    }
+}
+
+fn wait_for_lock(file: File) -> io::Result<File> {
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -38,17 +94,14 @@ pub(super) fn take(root: &Path, is_host: bool) -> io::Result<File> {
     Ok(file)
 }
 
-fn open(root: &Path) -> io::Result<File> {
-    let directory = root.join(DIRECTORY);
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o755).create(&directory)?;
+fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new()
         .write(true)
         .create(true)
         .truncate(false)
         .mode(0o600)
         .custom_flags(OFlag::O_NOFOLLOW.bits())
-        .open(directory.join("lock"))
+        .open(path)
 }
 
 #[cfg(test)]
@@ -69,17 +122,21 @@ mod tests {
                     sender.send("second").expect("a receiver");
                     drop(second);
                 });
-                let other = if is_host {
-                    open(root.path())
+                let name = if is_host {
+                    "run/etcd-cloudinit/lock"
                 } else {
-                    File::open(root.path())
+                    ".etcd-cloudinit.lock"
                 };
-                let taken = other.expect("it is there").try_lock();
+                let other = File::open(root.path().join(name)).expect("it is there");
+                assert_eq!(other.metadata().expect("a mode").mode() & 0o077, 0);
+
+                let taken = other.try_lock();
                 assert!(matches!(taken, Err(TryLockError::WouldBlock)));
                 assert!(receiver.try_recv().is_err());
                 drop(first);
                 assert_eq!(receiver.recv(), Ok("second"));
             });
         }
+        assert!(!root.path().join(TEMPORARY_FILE).exists());
     }
 }

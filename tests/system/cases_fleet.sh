@@ -8,7 +8,7 @@ fleet_serves() {
   configured=$(sed -n 's/^ *server \(.*\):8080;/\1/p' "$(host_disk h6)/etc/nginx/nginx.conf" | sort)
   [ "$configured" = "$(for host; do host_address "$host"; done)" ] || { echo "backends: $configured"; return 1; }
   responses=$(host_run h6 curl -s -m 3 "http://127.0.0.1/?[1-${FLEET_REQUESTS:-4}]" | grep -oP '^h[0-9]|<title>\K50[0-9]' | sort -u | xargs)
-  [ "$responses" = "${*:-502}" ]
+  [ "$responses" = "$*" ]
 }
 
 # The hosts share this folder. The job locks the file `job` in it, and logs its start or an overlap to `log`.

@@ -4,7 +4,7 @@
 # shellcheck shell=bash
 
 # site_slow_down HOST: make its web service take 3 s to start, and longer while the shared file `hold` exists. With the greeting
-# `fatal`, it dies after 5 s. It logs each start and end in `downtime`.
+# `fatal`, it dies after 5 s, and with `brief` after 1 s. It logs each start and end in `downtime`.
 site_slow_down() {
   local disk
   disk=$(host_disk "$1")
@@ -13,7 +13,10 @@ site_slow_down() {
 sleep 3
 while [ -e /shared/hold ]; do sleep 0.2; done
 echo "$(hostname) up" >>/shared/downtime
-case $PAGE in *fatal*) exec timeout 5 /opt/bin/web ;; esac
+case $PAGE in
+  *fatal*) exec timeout 5 /opt/bin/web ;;
+  *brief*) exec timeout 1 /opt/bin/web ;;
+esac
 exec /opt/bin/web
 END
   command install -D -m 644 /dev/stdin "$disk/etc/systemd/system/web.service.d/slow.conf" <<'END'
@@ -46,6 +49,16 @@ site_has_registrations() { [ "$(host_run h1 etcdctl -o json rollout status | gre
 # site_list_hooks STATE: print the hosts whose hook `app` reports this state, as h3 lists them. A note has the rollout's record.
 site_list_hooks() { host_run h3 etcdctl host list | grep -P "(?<!rollout )app: $1" | cut -d ' ' -f 1; }
 site_has_hooks() { [ "$(site_list_hooks "$1" | wc -l)" = "$2" ]; }
+
+# site_doctor_finds PATTERN: whether doctor fails, with such a line.
+site_doctor_finds() {
+  local said
+  said=$(print_failure 5 host_run h3 etcdctl doctor) || return 1
+  echo "$said"
+  grep -qE -- "$1" <<<"$said"
+}
+
+site_keeps_last_list() { site_doctor_finds 'h6: hook nginx: .*no backend is announced'; }
 
 # site_page: print the present page, without the name of its backend.
 site_page() { host_run h6 curl -fsS -m 10 http://127.0.0.1/ | cut -d ' ' -f 2-; }
@@ -169,6 +182,7 @@ case_site() {
   kill "$poller"
   within 60 site_has_hooks "" 2
   within 60 guide h6 fleet/hosts
+  within 60 site_keeps_last_list
   guide h6 fleet/laptop >/dev/null
   site_guide alice fleet/configure >/dev/null
   site_guide alice changing-configuration/ci >/dev/null

@@ -162,7 +162,7 @@ scenario_site_bad_value() {
   site_start_prometheus
   site_start_load
   said=$(site_guide alice changing-configuration/bad-value)
-  says "$said" 'curl: \(7\)'
+  says "$said" "/services/web/$(site_first_down) has died"
   within 60 site_has_hooks "rolled back" 1
   within 60 site_has_hooks halted 1
   failed=$(site_first_down)
@@ -210,7 +210,7 @@ scenario_site_bad_template() {
 scenario_site_without_turns() {
   local host hook=/etc/etcd/hooks.d/app.yaml new=new$RANDOM
   site_remove_second_hook
-  for host in h4 h5; do host_run "$host" "cp -p $hook /root; sed -i '/^rollout:/d; /^ *at-once:/d' $hook"; done
+  for host in h4 h5; do host_run "$host" "cp -p $hook /root; sed -i '/^rollout:/d; /^ *at-once:/d; /^services:/,+1d' $hook"; done
   within 60 site_has_registrations 0
   within 60 site_has_hooks "up to date" 2
   site_greet "$new"
@@ -218,7 +218,7 @@ scenario_site_without_turns() {
   site_hold
   site_ci 'etcdctl apply site.yaml' >/dev/null
   within 60 site_has_events down 2
-  within 60 fleet_serves
+  within 60 site_keeps_last_list
   site_proceed
   site_end_load "$new"
   grep -q ' 502 ' "$(site_requests)" || fail "no request has failed"

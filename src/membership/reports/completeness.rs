@@ -15,6 +15,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The time without a successful check after which this member was cut off or suspended.
 const OUTAGE: Duration = Duration::from_secs(3);
 
+/// The pause between the first attempts to get the reports of the other members.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
 /// A period in which this member has run and has had a leader.
 #[derive(Clone, Copy)]
 pub(super) struct Availability {
@@ -23,6 +26,15 @@ pub(super) struct Availability {
 }
 
 impl Reports {
+    /// Asks the other members until all have responded. Otherwise a quick rolling restart would lose the last report of a dead
+    /// host.
+    pub(super) async fn gather_after_start(&self) {
+        // The list of members is empty until the log has been applied.
+        while self.list_others().is_empty() || !self.gather().await.is_empty() {
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
     /// Returns whether this member has started so recently that it may not know all running hosts.
     pub(crate) fn may_lack_hosts(&self, store: &Store) -> bool {
         let uptime = self.led_since.get().map(Instant::elapsed);

@@ -367,14 +367,14 @@ impl Reports {
     }
 
     async fn keep_gathering(&self) {
-        let mut pause = INTERVAL;
+        let _ = timeout(INTERVAL, self.gather_after_start()).await;
+
         loop {
-            sleep(pause).await;
             let started = Instant::now();
             self.lock_table().expire(started);
             lock(&self.sightings).expire(started);
             self.gather().await;
-            pause = INTERVAL.saturating_sub(started.elapsed());
+            sleep(INTERVAL.saturating_sub(started.elapsed())).await;
         }
     }
 

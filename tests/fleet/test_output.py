@@ -1,0 +1,157 @@
+"""The output of a failed step can contain secrets. It reaches root, and no disk of a member. Needs root."""
+
+import json
+
+import pytest
+from fixture.fleet import Fleet, connect, request
+from fixture.hooks import HookHost
+from fixture.processes import TIMEOUT, wait_for
+
+SECRET = "Zq7xK2vW9pLm4TbY"
+
+# It prints the secret, and fails if the file has the name of the step as its value.
+SCRIPT = 'echo "{step} uses $PASSWORD"; ! grep -qx {step} {file}'
+
+
+@pytest.fixture(scope="module")
+def fleet(programs, shared_processes):
+    fleet = Fleet(programs, shared_processes, 3)
+    for member in fleet.members:
+        fleet.start_member(member, "-peers", fleet.peers, "-cluster-size", "3")
+    fleet.wait_for_voters()
+    return fleet
+
+
+@pytest.fixture(scope="module")
+def reader(fleet):
+    """The certificate of a client that may read /config."""
+    return fleet.add_client("ci", "reader")
+
+
+def start_hook(processes, daemon, keys, **settings):
+    host = HookHost(daemon.fleet.programs, processes, daemon.label, f"unix://{daemon.socket}")
+    check = SCRIPT.format(step="check", file="{{path}}")
+    host.configure(
+        key=keys,
+        templates=[{"dest": str(host.file), "inline": "{{ get('" + keys[0] + "/value') }}", "check": check}],
+        command=SCRIPT.format(step="command", file="app.conf"),
+        verify=SCRIPT.format(step="verify", file="app.conf"),
+        environment={"PASSWORD": SECRET},
+        rollout={"at-once": 1},
+        timeout=5,
+        **settings,
+    )
+
+    daemon.fleet.members[0].ctl("set", f"{keys[0]}/value", "good")
+    host.start().wait_until_settled("good")
+    return host
+
+
+def read_halt(stream, key):
+    status, text = request(stream, "GET", "/v2/rollouts")
+    assert status == 200, text
+    return next(rollout["halt"] for rollout in json.loads(text)["rollouts"] if rollout["key"] == key)
+
+
+def fail_step(member, key, step):
+    """Make a step fail, and return the halt as root first sees it."""
+
+    def find_halt():
+        halt = read_halt(member.as_root(), key)
+        return halt and halt["step"] == step and halt
+
+    member.ctl("set", f"{key}/value", step)
+    return wait_for(find_halt, f"the {step} halts the rollout")
+
+
+def check_no_leak(fleet, reader):
+    for member in fleet.members:
+        for path in "/v2/fleet", "/v2/local/report", "/v2/hosts", "/v2/history", "/metrics":
+            assert SECRET not in request(connect(member.port, reader), "GET", path)[1], path
+        assert SECRET not in request(member.as_root(), "GET", "/metrics")[1]
+        assert SECRET not in fleet.processes.read_log(member.label)
+
+    backup = fleet.folder / "backup"
+    fleet.members[0].ctl("snapshot", "save", backup)
+    files = [file for member in fleet.members for file in member.data.rglob("*") if file.is_file()]
+    assert [file for file in [backup, *files] if SECRET.encode() in file.read_bytes()] == []
+    backup.unlink()
+
+
+def test_only_root_reads_the_output_of_any_step(fleet, reader, processes):
+    # The hook runs on a member, because only a member saves the statuses of its host.
+    key = "/config/steps"
+    host = start_hook(processes, fleet.members[0], [key])
+
+    for member, step in zip(fleet.members, ("check", "command", "verify"), strict=True):
+        assert f"{step} uses {SECRET}" in fail_step(member, key, step)["output"]
+        halt = read_halt(connect(member.port, reader), key)
+        assert SECRET not in json.dumps(halt)
+        assert halt["isOutputWithheld"]
+
+    host.wait_for("rolled back", "good")
+    assert SECRET not in (host.state / "app.status").read_text()
+    check_no_leak(fleet, reader)
+
+
+@pytest.mark.parametrize(
+    ("setting", "keys", "audience"),
+    [
+        ("readers", ["/config/open"], ["root", "reader"]),
+        ("readers", ["/config/partly", "/secrets"], ["root"]),
+        ("none", ["/config/closed"], []),
+    ],
+)
+def test_the_hook_chooses_the_audience(fleet, reader, processes, setting, keys, audience):
+    member = fleet.members[2]
+    host = start_hook(processes, fleet.members[1], keys, show_output=setting)
+
+    halts = {"root": fail_step(member, keys[0], "check"), "reader": read_halt(connect(member.port, reader), keys[0])}
+    assert [caller for caller, halt in halts.items() if SECRET in json.dumps(halt)] == audience
+    assert SECRET in host.read_log()
+
+    # Leave no turn behind, because the next case uses the same host.
+    host.process.terminate()
+    host.process.wait(TIMEOUT)
+    assert json.loads(request(fleet.members[1].as_root(), "GET", "/v2/self")[1])["turns"] == []
+
+
+def test_the_output_of_an_older_agent_is_not_stored(fleet, reader):
+    key = "/config/older"
+    view = {"index": 1, "state": "bad", "content": "files"}
+    step = {"kind": "failed", "view": view, "phase": "failed", "reason": "exit 1", "isNew": False}
+    body = {"api": "v2", "key": key, "hook": "older", "atOnce": 1, "recursive": True, "step": step}
+    body["facts"] = {"failedStep": "command", "output": SECRET}
+
+    response = {"verdict": "outdated", "revision": 0}
+    while response["verdict"] == "outdated":
+        body["seen"] = response["revision"]
+        response = json.loads(request(fleet.members[2].as_root(), "POST", "/v2/self/rollout", body)[1])
+
+    for member in fleet.members:
+        assert read_halt(member.as_root(), key)["output"] == SECRET
+        assert read_halt(connect(member.port, reader), key)["output"] is None
+    check_no_leak(fleet, reader)
+
+
+def test_only_root_reads_the_output_of_a_health_check(fleet, reader, processes):
+    member = fleet.members[0]
+    arguments = ["announce", "/services/web/n1", "up", "--check", f"echo {SECRET}; false"]
+    processes.start("announcer", fleet.programs / "etcdctl", "-C", f"unix://{member.socket}", *arguments)
+
+    wait_for(lambda: SECRET in request(fleet.members[1].as_root(), "GET", "/v2/fleet")[1], "root reads the output")
+    check_no_leak(fleet, reader)
+
+
+def test_the_report_brings_the_output_back_after_a_restart(programs, processes):
+    key = "/config/app"
+    fleet = Fleet(programs, processes, 1)
+    member = fleet.start_member(fleet.members[0]).wait_until_served()
+    worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
+    start_hook(processes, worker, [key])
+    fail_step(member, key, "check")
+
+    member.stop()
+    fleet.start_member(member).wait_until_served()
+    assert SECRET in wait_for(lambda: read_halt(member.as_root(), key)["output"], "the worker has reported")
+    assert read_halt(worker.as_root(), key)["output"] is None

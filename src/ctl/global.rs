@@ -36,6 +36,8 @@ pub(crate) struct GlobalOptions {
     pub(crate) output: Output,
     /// Whether each request and failure is printed.
     pub(crate) debug: bool,
+    /// Whether the command has `--no-values`, which also hides request bodies and the output of hooks.
+    pub(crate) hides_values: bool,
     /// Whether the list of members is fetched first.
     pub(crate) sync: bool,
     /// Whether requests are repeated during an outage of a reverse proxy.
@@ -247,6 +249,7 @@ impl GlobalOptions {
             message_limits: MessageLimits::default(),
             output: Output::Simple,
             debug: false,
+            hides_values: false,
             sync: true,
             is_patient: false,
             timeout: None,
@@ -337,6 +340,7 @@ impl GlobalOptions {
             },
             output: args::text(matches, "output").map_or(Output::Simple, Output::from_name),
             debug: matches.get_flag("debug"),
+            hides_values: false,
             sync: !config.no_sync,
             is_patient,
             timeout: timeout("timeout")?,

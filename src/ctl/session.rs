@@ -235,6 +235,11 @@ impl Session {
         })
     }
 
+    /// Returns whether the command has `--no-values`.
+    pub(super) fn hides_values(&self) -> bool {
+        self.global.hides_values
+    }
+
     /// Returns whether the operator gave more than one endpoint.
     pub(super) fn has_several_endpoints(&self) -> bool {
         self.global.endpoints.len() > 1
@@ -329,7 +334,9 @@ pub(crate) fn client(global: &GlobalOptions, members: Vec<Address>) -> Client {
     if global.is_etcd_command {
         client = client.with_grpc();
     }
-    if global.debug {
+    if global.debug && global.hides_values {
+        client = client.with_observer(print_step_without_body);
+    } else if global.debug {
         client = client.with_observer(print_step);
     }
     client
@@ -379,6 +386,19 @@ fn print_step(step: Step<'_>) {
             stderr::line(format_args!("Curl-Example: {}", format_curl(&url, request)));
         }
         Step::Failure(member, cause) => stderr::line(format_args!("{}: {cause}", member.url())),
+    }
+}
+
+/// Prints what `--debug` shows with `--no-values`.
+fn print_step_without_body(step: Step<'_>) {
+    if let Step::Request(member, request) = step
+        && request.body.is_some()
+    {
+        let mut masked = request.clone();
+        masked.body = Some(Body::Json("***".into()));
+        print_step(Step::Request(member, &masked));
+    } else {
+        print_step(step);
     }
 }
 

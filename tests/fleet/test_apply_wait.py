@@ -64,9 +64,28 @@ def test_a_halt_fails_later_jobs_and_undoes_none_of_them(site, host):
 def test_a_corrected_file_ends_a_halt(site, host, member):
     done = site.attempt("apply", site.write(FIRST | {"value": "bad"}), "--wait")
     assert done.returncode == 5 and "the rollout is halted" in done.stderr and "failed on n1" in done.stderr, done
-    assert (done.stdout + done.stderr).count("n1: rolled back") == 1, done
+    progress, failure = done.stderr.split("the rollout is halted")
+    assert "[0/1] n1: rolled back (exit 3)" in progress and (done.stdout + failure).count("n1: rolled back") == 1, done
     assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith("n1: applied\n")
     assert host.read() == "good" and "halted" not in member.ctl("rollout", "status")
+
+
+@pytest.mark.parametrize(("site", "output"), [("v2", "simple"), ("v3", "json")], indirect=["site"])
+def test_no_values_holds_with_debug_and_in_a_halt(site, host, member, output):
+    templates = [{"dest": str(host.file), "source-key": f"{PREFIX}/template", "check": "bash -n {{path}}"}]
+    host.configure(rollout={"at-once": 1}, templates=templates, show_output="readers")
+    member.ctl("rollout", "wait", PREFIX)
+    options = [site.write(FIRST | {"value": "s3cret(42"}), "--no-values", "--debug", "-o", output]
+
+    diff = site.attempt("diff", *options)
+    undone = site.attempt("apply", *options, "--undo-on-failure")
+    halted = site.attempt("apply", *options, "--wait")
+
+    for done, status in (diff, 6), (undone, 5), (halted, 5):
+        assert done.returncode == status and "Curl-Example" in done.stderr, done
+        assert "s3cret" not in done.stdout + done.stderr, done
+    assert "--no-values hides its output; to see it: etcdctl rollout status" in halted.stderr, halted
+    assert "s3cret(42" in site.ctl("rollout", "status")
 
 
 def test_a_template_is_rendered_and_checked_before_it_is_written(site, host):

@@ -224,23 +224,32 @@ def test_a_drained_host_is_named_and_not_waited_for(programs, processes):
     assert "applied on 2 hosts" in admin.ctl(*WAIT) and drained.read() == "second"
 
 
-def test_each_status_names_the_awaited_host_and_the_override(programs, processes):
-    *_, hosts = start_hosts(programs, processes, "v3")
-    holds = {host: host.flag("hold-second") for host in hosts}
-    admin = hosts[0]
+def test_each_status_names_the_awaited_host_and_advises_a_release_once_it_is_silent(programs, processes):
+    _, worker, (admin, holder) = start_hosts(programs, processes, "v3")
+    holder.flag("hold-second")
+    admin.kill()
     admin.put("second")
-    dead, other = find_first(hosts, "second")
-    dead.kill()
-    holds[other].unlink()
+    holder.wait_for_count("begins", "second")
+    admin.start()
     wait_for_phases(admin, "changing", "waiting")
-    expected = f"{other.name} waits: {dead.name} has the turn; to go on anyway: etcdctl rollout release {dead.name}"
-    for command in ["doctor"], ["rollout", "status"], ["host", "show", "n1"], ["host", "show", "w1"]:
+
+    commands = [["doctor"], ["rollout", "status"], ["host", "show", "n1"], ["host", "show", "w1"]]
+    for command in *commands, [*WAIT, "--timeout", "0.1"]:
+        done = capture(admin, *command)
+        printed = done.stdout + done.stderr
+        assert "n1 waits: w1 has the turn" in printed and "rollout release" not in printed, done
+    assert "waiting (w1 has the turn" in admin.ctl("host", "list")
+
+    kill_tree(worker.process)
+    holder.kill()
+    expected = "; to go on, run etcdctl rollout release w1\n"
+    wait_for(lambda: expected in admin.ctl("rollout", "status"), "the holder is silent", interval=0.5)
+    for command in commands:
         assert expected in capture(admin, *command).stdout, command
-    assert f"waiting ({dead.name} has the turn)" in admin.ctl("host", "list")
     said = admin.ctl(*WAIT, "--timeout", "0.1", status=5)
     assert expected in said
     run_advice(admin, said, "rollout release")
-    other.wait_until_settled("second")
+    admin.wait_until_settled("second")
 
 
 @pytest.mark.parametrize(("api", "write"), [("v2", ["v3", "put"]), ("v3", ["set"])], ids=["v2", "v3"])
@@ -271,7 +280,7 @@ def test_a_reader_of_some_keys_waits_but_sees_no_output(programs, processes, api
     host.ctl("history", "--api", api, "--track=/config/app")
     host.put("bad")
     said = fleet.ctl(*reader, *WAIT, status=5)
-    assert "failed on n1" in said and "its output needs permission" in said and "refused by" not in said, said
+    assert "failed on n1" in said and "its output needs permission: root can read it" in said and "refused by" not in said, said
     assert "last recorded change: /config/app/value" in said, said
     assert "| refused by the service" in host.ctl(*WAIT, status=5)
     host.put("second")

@@ -22,7 +22,7 @@ Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
       app.conf: !file app.conf.j2  # relative to this file
 
 Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
-and a list as JSON. With --wait, it exits with 5 if a rollout is halted or the time is over, also after an undo.";
+and a list as JSON. With --wait, it exits with 5 if a rollout is halted, a host stays faulty or the time is over, also after an undo.";
 
 #[derive(Parser)]
 #[command(name = "apply", about = "Make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
@@ -47,7 +47,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     flags.change.wait |= flags.undo_on_failure;
     let keys = flags.input.load(global)?;
     let api = keys.wanted.api;
-    let (global, limit) = flags.change.split_timeout(global);
+    let (mut global, limit) = flags.change.split_timeout(global);
+    global.hides_values = flags.input.no_values;
+
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
         let plan = keys.plan(session, &mut report).await?;
@@ -104,6 +106,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                     WaitOutcome::Halted { is_proven: true } => {
                         ", since the halt is about other keys"
                     }
+                    WaitOutcome::FaultyHosts => ", since it is not blamed",
                     WaitOutcome::Applied | WaitOutcome::Superseded | WaitOutcome::TimedOut => {
                         ", since no rollout is halted"
                     }

@@ -46,8 +46,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let flags =
         DiffFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
     let keys = flags.input.load(global)?;
+    let global = GlobalOptions {
+        hides_values: flags.input.no_values,
+        ..global.clone()
+    };
+
     let mut report = ChangeReport::new(global.output);
-    let outcome = session::run_v3(global, async |session| {
+    let outcome = session::run_v3(&global, async |session| {
         let plan = keys.plan(session, &mut report).await?;
         if flags.render {
             let (changes, shows_values) = (list_new_values(&plan), !flags.input.no_values);

@@ -24,7 +24,7 @@ pub(super) struct KeysFileFlags {
     file: PathBuf,
     #[arg(
         long,
-        help = "Print the keys without their values, which may be secret."
+        help = "Print the keys without their values, which may be secret. Also hides the output of a failed hook, and the request bodies of --debug."
     )]
     pub(super) no_values: bool,
 }
@@ -142,7 +142,11 @@ fn to_json(diff: &KeyDiff, no_values: bool) -> Value {
     };
     let mut json = json!({ "key": diff.key, "action": action });
     if !no_values {
-        json["before"] = json!(diff.before);
+        // Hide a removed value, as the text does. It is not from the file, and may be a secret that was set by hand.
+        json["before"] = match diff.after {
+            Some(_) => json!(diff.before),
+            None => Value::Null,
+        };
         json["after"] = json!(diff.after);
     }
     if let Some(file) = &diff.other_file {

@@ -36,7 +36,7 @@ struct ChangeFlags {
         long,
         value_name = "SECONDS",
         value_parser = global::parse_seconds,
-        help = "Longest wait for the hosts, in seconds or with a unit, as in 10m (default: 300). Without --wait, for a response."
+        help = "Longest wait for the hosts, in seconds or with a unit, as in 10m (default: until no host is in a turn and nothing has progressed for 5m). Without --wait, for a response."
     )]
     timeout: Option<f64>,
 }

@@ -75,7 +75,7 @@ const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 4] = [
 ];
 
 /// The templates' additions to Jinja.
-const FUNCTIONS: [(&str, &str); 13] = [
+const FUNCTIONS: [(&str, &str); 14] = [
     (
         "get(KEY, DEFAULT)",
         "Value of a key. Without a default, printing a missing one is an error.",
@@ -98,6 +98,10 @@ const FUNCTIONS: [(&str, &str); 13] = [
         "One key, as such an item. Its base64 has the value also if that is not UTF-8.",
     ),
     ("json(TEXT, DEFAULT)", "Value of a text in JSON."),
+    (
+        "fail(MESSAGE)",
+        "Fails with this quoted message, and keeps the files.",
+    ),
     (
         "env(NAME, DEFAULT)",
         "Environment variable; with source-key, only one that the hook sets.",

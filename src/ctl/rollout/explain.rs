@@ -1,4 +1,4 @@
-//! The explanations of halts and waits that `rollout`, `host show` and `doctor` share. An advised command ends its line.
+//! The explanations of halts and hosts that `rollout`, `host show` and `doctor` share. An advised command ends its line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,13 +6,15 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::timeout;
 
+use super::blockers::list_waiting_hooks;
+use super::faults::{HostFault, list_host_faults};
 use crate::api::Api;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_resume};
-use crate::fleet::rollout::{Group, ListedHalt, ListedHost, ListedRollout, Obstacle, Phase};
+use crate::fleet::rollout::{Group, ListedHalt, ListedHost, ListedRollout, Phase};
 
 /// The timeout of a request that only adds to an explanation, and of the last one of a wait.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,19 +22,22 @@ pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \
      misses edits of hook files: see etcdctl cluster-version";
 
+const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it and, with `show-output: readers`, so can \
+     those who may read all keys of the hook; as root: etcdctl rollout status";
+
 /// The number of a change's keys that are named.
 const KEYS_MAX: usize = 5;
 
 /// The hosts of some rollouts whose daemons do not report.
 #[derive(Default)]
-pub(super) struct SilentHosts {
+pub(crate) struct SilentHosts {
     /// None if they are not known.
     pub(super) names: Option<BTreeSet<String>>,
     pub(super) error: Option<String>,
 }
 
 impl SilentHosts {
-    pub(super) async fn read(session: &Session, rollouts: &[ListedRollout]) -> Self {
+    pub(crate) async fn read(session: &Session, rollouts: &[ListedRollout]) -> Self {
         let fail = |cause: &str| Self {
             names: None,
             error: Some(format!("cannot tell which hosts are silent: {cause}")),
@@ -53,10 +58,8 @@ impl SilentHosts {
         }
     }
 
-    pub(super) fn has(&self, host: &ListedHost) -> bool {
-        self.names
-            .as_ref()
-            .is_some_and(|all| all.contains(&host.name))
+    pub(super) fn has(&self, host: &str) -> bool {
+        self.names.as_ref().is_some_and(|all| all.contains(host))
     }
 }
 
@@ -76,6 +79,8 @@ pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static
         host.phase == Phase::Waiting || host.phase == Phase::Applied && host.waits_for.is_some();
     if host.is_held() {
         "held"
+    } else if !is_waiting && host.phase == Phase::Applied && host.service_fault.is_some() {
+        "unhealthy"
     } else if !is_waiting {
         host.phase.name()
     } else if host.reason.is_some() {
@@ -121,11 +126,8 @@ pub(super) async fn describe_cause(
     ];
     let mut lines = vec![Vec::from_iter(facts.into_iter().flatten()).join(", ")];
     lines.retain(|line| !line.is_empty());
-    let output = halt.output.as_deref().unwrap_or_default();
-    lines.extend(output.lines().map(|line| format!("| {line}")));
-    if halt.state.is_empty() {
-        lines.push("its output needs permission to read all keys of the hook".to_owned());
-    }
+    lines.extend(describe_output(session, halt));
+
     let change = find_change(session, rollout.group.api, &rollout.keys, halt.index);
     if let Ok(Some(change)) = timeout(RESPONSE_TIMEOUT, change).await {
         lines.push(describe_change(&change));
@@ -135,6 +137,20 @@ pub(super) async fn describe_cause(
         ));
     }
     lines.iter().map(|line| to_line(line)).collect()
+}
+
+/// Quotes the output of the failed step, or says who can read it and where.
+fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
+    match &halt.output {
+        Some(_) if session.hides_values() => {
+            vec!["--no-values hides its output; to see it: etcdctl rollout status".to_owned()]
+        }
+        Some(output) => output.lines().map(|line| format!("| {line}")).collect(),
+        None if halt.is_output_withheld || halt.state.is_empty() => {
+            vec![OUTPUT_WITHHELD.to_owned()]
+        }
+        None => Vec::new(),
+    }
 }
 
 /// Returns the lines that hold only while a halt lasts.
@@ -207,43 +223,16 @@ fn describe_change(change: &HistoryEntry) -> String {
     )
 }
 
-/// Lists the waits of a rollout, and the differences between its hosts.
-pub(super) fn list_notes(rollout: &ListedRollout) -> Vec<String> {
-    let waits = group_waiters(rollout).into_iter();
-    let waits = waits.map(|(obstacle, names)| describe_wait(&names, &obstacle));
-    waits
-        .chain(describe_files(rollout))
-        .chain(describe_old_agents(rollout))
-        .collect()
-}
-
-/// Groups the waiting hosts by their obstacles, other than a halt.
-pub(crate) fn group_waiters(rollout: &ListedRollout) -> Vec<(Obstacle, Vec<&str>)> {
-    let mut groups: Vec<(Obstacle, Vec<&str>)> = Vec::new();
-    for host in rollout.hosts.iter().filter(|host| !host.is_drained) {
-        let obstacle = host.waits_for.as_ref();
-        let Some(obstacle) = obstacle.filter(|one| !matches!(one, Obstacle::Halted { .. })) else {
-            continue;
-        };
-        match groups.iter_mut().find(|(known, _)| known == obstacle) {
-            Some((_, names)) => names.push(&host.name),
-            None => groups.push((obstacle.clone(), vec![host.name.as_str()])),
-        }
+/// Lists the faults and the waits of a rollout, and the differences between its hosts.
+pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<String> {
+    let mut notes = Vec::from_iter(list_host_faults(rollout).iter().map(HostFault::describe));
+    for waiters in list_waiting_hooks(rollout) {
+        notes.push(waiters.describe(silent));
     }
-    groups
-}
 
-/// Names the host that others wait for, its reason, and the command that overrides it.
-pub(crate) fn describe_wait(waiters: &[&str], obstacle: &Obstacle) -> String {
-    let verb = if waiters.len() == 1 { "waits" } else { "wait" };
-    let advice = obstacle
-        .advice()
-        .map(|command| format!("; to go on anyway: {command}"));
-    to_line(&format!(
-        "{} {verb}: {obstacle}{}",
-        waiters.join(", "),
-        advice.unwrap_or_default()
-    ))
+    notes.extend(describe_files(rollout));
+    notes.extend(describe_old_agents(rollout));
+    notes
 }
 
 /// Groups the hosts by their hook files, if those differ.

@@ -1,7 +1,12 @@
 //! `etcdctl rollout`: shows, resumes and waits for the changes that hosts apply in turns.
 
+pub(super) mod blockers;
+mod deadline;
 pub(super) mod explain;
+pub(super) mod faults;
+mod operator;
 mod outcome;
+mod progress;
 mod selection;
 mod status;
 mod targets;
@@ -9,17 +14,13 @@ mod wait;
 
 use clap::{Arg, ArgMatches, Command};
 
-use self::explain::describe;
 pub(crate) use self::outcome::{WaitOutcome, WaitReport};
 use self::selection::RolloutSelection;
 pub(crate) use self::status::explain_host;
 pub(crate) use self::wait::{AwaitedRollouts, find_overlapping};
-use super::security::auth::print_done;
-use super::session::{self, Session};
-use super::{Exit, GlobalOptions, args, global};
+use super::{Exit, GlobalOptions, args, global, session};
 use crate::agent::hook::Api;
 use crate::client::RecordError;
-use crate::fleet::rollout::{ListedRollout, Order, Overview, Phase};
 
 /// Returns the command line.
 pub(crate) fn command() -> Command {
@@ -39,6 +40,13 @@ pub(crate) fn command() -> Command {
         ])
     };
     let key = || args::key("Key of the hook.");
+    let host = || {
+        Arg::new("host")
+            .value_name("HOST")
+            .required(true)
+            .help("Name of the host.")
+    };
+
     Command::new("rollout")
         .about("Show, wait for or resume the changes that hosts apply in turns.")
         .subcommand_required(true)
@@ -46,7 +54,7 @@ pub(crate) fn command() -> Command {
         .subcommands([
             verb(
                 "status",
-                "Show the hosts of each rollout, their turns, and what halts it.",
+                "Show the hosts of each rollout, their turns, and what halts or delays it.",
                 "Example: etcdctl rollout status /config/app",
             )
             .arg(key()),
@@ -54,34 +62,39 @@ pub(crate) fn command() -> Command {
                 "wait",
                 "Wait until every host that is not drained has applied the present keys and hook file.",
                 "Example: etcdctl set /config/app/port 8081 && etcdctl rollout wait /config/app --timeout 10m\n\
-                 Exits with 5, and names the hosts that lack the change, if it is halted or the time is over.",
+                 Exits with 5, and names the hosts that lack the change, if it is halted, a host stays faulty or the time is over.",
             )
             .args([
                 key().required(true),
                 args::option(
                     "timeout",
                     "SECONDS",
-                    "Longest wait, in seconds or with a unit, as in 10m (default: 300).",
+                    "Longest wait, in seconds or with a unit, as in 10m (default: until no host is in a turn and nothing has progressed for 5m).",
                 )
                 .value_parser(global::parse_seconds),
             ]),
             verb(
                 "resume",
-                "Try a halted change again, beginning with the host that rolled back.",
+                "Try a halted change again, beginning with the host that rolled back. Hosts that are set aside try again too.",
                 "Example: etcdctl rollout resume /config/app",
             )
             .arg(key().required(true)),
             verb(
                 "release",
-                "Take the turn from a host that is down or broken, and let it go last.",
+                "Go on without a silent or retired host: take its turn, and forget its instances that are not announced.",
                 "Example: etcdctl rollout release w2\n\
                  The host no longer counts towards at-once. Without a key or an option, no other rollout or reboot waits for it either.\n\
                  A halt stays until resume, or until the keys change.",
             )
-            .args([
-                Arg::new("host").value_name("HOST").required(true).help("Name of the host."),
-                key(),
-            ]),
+            .args([host(), key()]),
+            verb(
+                "override",
+                "Let a waiting host apply one change or reboot, even if that takes a service down.",
+                "Example: etcdctl rollout override w1 /config/app\n\
+                 etcdctl rollout status shows beforehand what this would take down. Halts and at-once still apply.\n\
+                 Without a key or an option, it covers all waiting hooks of the host, and its reboot. Needs root and cluster version 6.",
+            )
+            .args([host(), key()]),
         ])
 }
 
@@ -89,7 +102,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage(
-            "rollout: expected status, wait, resume or release",
+            "rollout: expected status, wait, resume, release or override",
         ));
     };
     let selection = RolloutSelection::read(matches);
@@ -99,17 +112,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     session::run(&global, async |session| {
         let overview = session.client.fetch_rollouts().await?;
         let overview = selection.filter(overview)?;
+        let host = || args::text(matches, "host").unwrap_or_default();
+
         match verb {
             "wait" => wait::run(session, selection, overview, limit).await,
-            "resume" => resume(session, overview).await,
-            "release" => {
-                let host = args::text(matches, "host").unwrap_or_default();
-                if overview.has_rule && selection.is_all() {
-                    release_everywhere(session, overview, host).await
-                } else {
-                    release(session, overview, host).await
-                }
+            "resume" => operator::resume(session, overview).await,
+            "release" if overview.has_rule && selection.is_all() => {
+                operator::release_everywhere(session, overview, host()).await
             }
+            "release" => operator::release(session, overview, host()).await,
+            "override" if selection.is_all() => {
+                operator::override_everywhere(session, host()).await
+            }
+            "override" => operator::override_waits(session, overview, host()).await,
             _ => status::run(session, &overview).await,
         }
     })
@@ -123,70 +138,4 @@ impl From<RecordError> for Exit {
         Self::refused(error.to_string())
             .unauthorized_if(matches!(error, RecordError::Unauthorized(_)))
     }
-}
-
-async fn resume(session: &Session, overview: Overview) -> Result<(), Exit> {
-    let mut lines = Vec::new();
-    for ListedRollout { group, halt, .. } in overview.rollouts {
-        let verb = halt.map_or("is not halted", |_| "resumed");
-        lines.push(format!("Rollout of {} {verb}", describe(&group)));
-        let (host, seen) = (None, Some(overview.revision));
-        session
-            .client
-            .send_order(&Order { group, host, seen })
-            .await?;
-    }
-    print_done(session, &lines.join("\n"))
-}
-
-async fn release(session: &Session, overview: Overview, host: &str) -> Result<(), Exit> {
-    let mut lines = Vec::new();
-    for ListedRollout { group, hosts, .. } in overview.rollouts {
-        let Some(own) = hosts.iter().find(|one| one.name == host) else {
-            continue;
-        };
-        let verb = if own.has_turn || own.phase == Phase::RolledBack {
-            "released"
-        } else {
-            "has no turn"
-        };
-        lines.push(format!(
-            "Host {host} {verb} in the rollout of {}",
-            describe(&group)
-        ));
-        let (host, seen) = (Some(host.to_owned()), Some(overview.revision));
-        session
-            .client
-            .send_order(&Order { group, host, seen })
-            .await?;
-    }
-    if lines.is_empty() {
-        return Err(refuse_host(host));
-    }
-    print_done(session, &lines.join("\n"))
-}
-
-/// Ends all that a host holds up, also outside its rollouts.
-async fn release_everywhere(session: &Session, overview: Overview, host: &str) -> Result<(), Exit> {
-    let mut hosts = overview.rollouts.iter().flat_map(|rollout| &rollout.hosts);
-    let is_registered = hosts.any(|one| one.name == host);
-    if session.client.release_host(host).await? {
-        print_done(
-            session,
-            &format!("Host {host} released: no rollout or reboot waits for it"),
-        )
-    } else if is_registered {
-        print_done(
-            session,
-            &format!("Host {host} has no turn, and holds up no other host"),
-        )
-    } else {
-        Err(refuse_host(host))
-    }
-}
-
-fn refuse_host(host: &str) -> Exit {
-    Exit::refused(format!(
-        "the host {host} is in no such rollout: see etcdctl rollout status"
-    ))
 }

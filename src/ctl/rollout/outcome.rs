@@ -1,15 +1,17 @@
 //! The result of a wait, as text and as JSON.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
+use super::deadline::WaitDeadline;
 use super::explain::{self, SilentHosts, describe, name_phase, to_line};
-use super::targets::WaitTargets;
+use super::faults::list_unhealthy_instances;
+use super::targets::{WaitTargets, has_halted_by_loss};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, Output};
 use crate::fleet::rollout::advice::format_host_command;
-use crate::fleet::rollout::{ListedHost, ListedRollout, Overview, Phase};
+use crate::fleet::rollout::{ListedHost, ListedRollout, Obstacle, Overview, Phase};
 use crate::host::stderr;
 use crate::plural::counted;
 
@@ -25,6 +27,8 @@ pub(crate) enum WaitOutcome {
     Halted {
         is_proven: bool,
     },
+    /// All hosts have the change, except some whose faults are not blamed on it.
+    FaultyHosts,
     /// A later change has undone it, or has replaced it after a failure.
     Superseded,
     TimedOut,
@@ -58,16 +62,21 @@ impl WaitReport {
     pub(super) async fn explain(
         &mut self,
         session: &Session,
-        limit: Duration,
+        deadline: &WaitDeadline,
         remarks: Vec<String>,
         has_host_list: bool,
     ) {
         let verdict = match self.outcome {
             WaitOutcome::Applied => return,
             WaitOutcome::Halted { .. } => "halted".to_owned(),
+            WaitOutcome::FaultyHosts => format!(
+                "complete except on {}; the change is not blamed",
+                self.name_pending_hosts()
+            ),
             WaitOutcome::Superseded => "superseded".to_owned(),
-            WaitOutcome::TimedOut => format!("not complete after {} s", limit.as_secs_f64()),
+            WaitOutcome::TimedOut => deadline.describe(),
         };
+
         self.silent = SilentHosts::read(session, &self.overview.rollouts).await;
         let mut lines = vec![format!("the rollout is {verdict}")];
         self.causes.clone_from(&lines);
@@ -88,14 +97,25 @@ impl WaitReport {
                 (!has_host_list || !remedy.is_empty())
                     .then(|| self.describe_host(rollout, host) + &remedy)
             });
-            let notes = notes.chain(explain::list_notes(rollout));
+            let notes = notes.chain(explain::list_notes(rollout, &self.silent));
             lines.extend(notes.map(|note| format!("{}: {note}", describe(&rollout.group))));
         }
+
+        lines.extend(self.describe_instances());
         if self.outcome == WaitOutcome::TimedOut {
             lines.extend(self.silent.error.clone());
         }
         lines.extend(remarks);
         self.failure = Some(lines.join("\n"));
+    }
+
+    /// Removes the output of failed steps, which may quote values, from the JSON.
+    pub(super) fn hide_output(&mut self) {
+        for rollout in &mut self.overview.rollouts {
+            for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
+                halt.output = None;
+            }
+        }
     }
 
     /// Formats a line for each host. With several rollouts, it begins with that of the host.
@@ -176,6 +196,31 @@ impl WaitReport {
             .collect()
     }
 
+    fn name_pending_hosts(&self) -> String {
+        let names: BTreeSet<String> = self
+            .list_hosts()
+            .into_iter()
+            .filter(|(rollout, host)| self.targets.is_pending(rollout, host))
+            .map(|(_, host)| to_line(&host.name))
+            .collect();
+        Vec::from_iter(names).join(", ")
+    }
+
+    /// Describes the lost instances on the hosts of the rollouts, and on the hosts that those wait for.
+    fn describe_instances(&self) -> Vec<String> {
+        let mut involved = BTreeSet::new();
+        for (_, host) in self.list_hosts() {
+            involved.insert(host.name.as_str());
+            involved.extend(host.waits_for.as_ref().and_then(Obstacle::host));
+        }
+
+        list_unhealthy_instances(&self.overview)
+            .into_iter()
+            .filter(|instance| instance.is_lost && involved.contains(instance.host))
+            .map(|instance| instance.text)
+            .collect()
+    }
+
     fn describe_host(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
         let name = to_line(&host.name);
         if !self.targets.is_pending(rollout, host) {
@@ -196,17 +241,22 @@ impl WaitReport {
             "has not reported since the restore"
         } else if self.targets.is_unconfirmed(rollout, host) {
             UNCONFIRMED
+        } else if host.service_fault.is_some() {
+            name_phase(rollout, host)
+        } else if has_halted_by_loss(rollout, host) {
+            "lost a service after the change"
         } else if host.state.is_empty() {
             "cannot be checked without permission for all keys of the hook"
         } else {
             "has not asked for a turn"
         };
         let notes = [
-            self.silent.has(host).then_some("silent"),
+            self.silent.has(&host.name).then_some("silent"),
             Some(phase),
             (host.phase != Phase::Applied && self.is_unresponsive(rollout, host))
                 .then_some(UNCONFIRMED),
             host.has_turn.then_some("has the turn"),
+            host.set_aside.as_ref().map(|_| "set aside"),
         ];
         let notes = Vec::from_iter(notes.into_iter().flatten()).join(", ");
         let reason = (host.reason.as_deref()).map(|text| format!(" ({})", to_line(text)));
@@ -223,16 +273,18 @@ impl WaitReport {
 
     /// Returns the remedy for a host that the wait has timed out on, and that no other host holds up.
     fn advise(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
-        let is_stuck = self.silent.has(host)
+        let is_stuck = self.silent.has(&host.name)
             || self.is_unresponsive(rollout, host)
             || host.waits_for.is_none()
                 && !host.has_turn
                 && !host.is_held()
+                && host.set_aside.is_none()
+                && host.service_fault.is_none()
                 && rollout.halt.is_none();
         if self.outcome != WaitOutcome::TimedOut || host.is_drained || !is_stuck {
             return String::new();
         }
-        let (purpose, verb) = if self.overview.has_rule && !self.silent.has(host) {
+        let (purpose, verb) = if self.overview.has_rule && !self.silent.has(&host.name) {
             ("to take it out of service and go on", "drain")
         } else {
             ("if it is gone for good", "forget")

@@ -2,14 +2,16 @@
 
 use serde_json::json;
 
-use super::explain::{self, SilentHosts, describe, describe_wait, name_phase, to_line};
+use super::blockers::{list_waiting_hooks, list_waiting_reboots};
+use super::explain::{self, SilentHosts, describe, name_phase, to_line};
+use super::faults::{list_host_faults, list_unhealthy_instances};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{ListedHost, ListedRollout, Overview};
 
-/// Prints the rollouts, and the reboots that wait.
+/// Prints the rollouts, the reboots that wait, and the instances that are not healthy.
 pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Exit> {
     let silent = SilentHosts::read(session, &overview.rollouts).await;
     let mut parts = Vec::new();
@@ -21,20 +23,25 @@ pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Ex
     } else if !overview.has_rule {
         parts.push(format!("{}\n", explain::OLD_CLUSTER));
     }
-    parts.push(join_lines(&list_reboots(overview, None)));
+
+    parts.push(join_lines(&list_fleet_notes(overview, &silent, None)));
     parts.retain(|part| !part.is_empty());
+
     let json = json!({
         "rollouts": overview.rollouts,
         "silent": silent.names,
         "out": overview.out,
         "reboots": overview.reboots,
+        "instances": overview.instances,
     });
     Ok(session.output.print_result(&parts.join("\n"), &json)?)
 }
 
-/// Formats the halts of a host's rollouts, its waits, and the waits for it.
+/// Formats the halts of a host's rollouts, its faults, its waits, and the waits for it.
 pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &str) -> String {
+    let silent = SilentHosts::read(session, &overview.rollouts).await;
     let mut lines = Vec::new();
+
     for rollout in &overview.rollouts {
         let own = rollout.hosts.iter().find(|host| host.name == name);
         if let Some(halt) = own.and(rollout.halt.as_ref()) {
@@ -42,33 +49,44 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
             let details = explain::detail_halt(session, rollout, halt).await;
             lines.extend(details.iter().map(|line| format!("  {line}")));
         }
-        let waits = explain::group_waiters(rollout).into_iter();
-        let notes = waits
-            .filter(|(obstacle, names)| names.contains(&name) || obstacle.host() == Some(name))
-            .map(|(obstacle, names)| describe_wait(&names, &obstacle))
-            .chain(
-                explain::describe_old_agents(rollout)
-                    .filter(|_| own.is_some_and(|own| own.lacks_rule)),
-            );
-        lines.extend(notes.map(|note| format!("{}: {note}", describe(&rollout.group))));
+
+        let mut notes = Vec::new();
+        for fault in list_host_faults(rollout) {
+            if fault.host == name {
+                notes.push(fault.describe());
+            }
+        }
+        for waiters in list_waiting_hooks(rollout) {
+            if waiters.involves(name) {
+                notes.push(waiters.describe(&silent));
+            }
+        }
+        if own.is_some_and(|own| own.lacks_rule) {
+            notes.extend(explain::describe_old_agents(rollout));
+        }
+        lines.extend(
+            notes
+                .iter()
+                .map(|note| format!("{}: {note}", describe(&rollout.group))),
+        );
     }
-    lines.extend(list_reboots(overview, Some(name)));
+
+    lines.extend(list_fleet_notes(overview, &silent, Some(name)));
     join_lines(&lines)
 }
 
-/// Describes the waiting reboots; with a host, those of it and those that wait for it.
-fn list_reboots(overview: &Overview, host: Option<&str>) -> Vec<String> {
-    let waits = overview.reboots.iter().filter_map(|reboot| {
-        let obstacle = reboot.waits_for.as_ref()?;
-        let is_meant = host.is_none_or(|host| host == reboot.host || obstacle.host() == Some(host));
-        is_meant.then(|| {
-            format!(
-                "the reboot of {}",
-                describe_wait(&[reboot.host.as_str()], obstacle)
-            )
-        })
-    });
-    waits.collect()
+/// Describes the waiting reboots and the unhealthy instances, of all hosts or as far as they concern one.
+fn list_fleet_notes(overview: &Overview, silent: &SilentHosts, host: Option<&str>) -> Vec<String> {
+    let reboots = list_waiting_reboots(overview)
+        .into_iter()
+        .filter(|reboot| host.is_none_or(|host| reboot.involves(host)))
+        .map(|reboot| format!("the reboot of {}", reboot.describe(silent)));
+    let instances = list_unhealthy_instances(overview)
+        .into_iter()
+        .filter(|instance| host.is_none_or(|host| host == instance.host))
+        .map(|instance| instance.text);
+
+    reboots.chain(instances).collect()
 }
 
 async fn format_rollout(
@@ -96,7 +114,7 @@ async fn format_rollout(
         ["HOST", "STATE", "INDEX", "APPLIED", "TURN", "REASON"],
         &rows,
     );
-    let mut notes = explain::list_notes(rollout);
+    let mut notes = explain::list_notes(rollout, silent);
     for host in rollout.hosts.iter().filter(|host| host.is_drained) {
         let (name, command) = (
             to_line(&host.name),
@@ -111,10 +129,20 @@ async fn format_rollout(
 
 fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) -> [String; 6] {
     let drained = if host.is_drained { " (drained)" } else { "" };
-    let silent = if silent.has(host) { " (silent)" } else { "" };
+    let silent = if silent.has(&host.name) {
+        " (silent)"
+    } else {
+        ""
+    };
+    let set_aside = if host.set_aside.is_some() {
+        " (set aside)"
+    } else {
+        ""
+    };
+
     [
         to_line(&host.name),
-        format!("{}{drained}{silent}", name_phase(rollout, host)),
+        format!("{}{set_aside}{drained}{silent}", name_phase(rollout, host)),
         host.index.to_string(),
         (host.applied_index).map_or_else(|| "-".to_owned(), |index| index.to_string()),
         if host.has_turn { "yes" } else { "-" }.to_owned(),

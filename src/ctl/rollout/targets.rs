@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
+use super::blockers::awaits_retry;
 use super::explain::{describe, find_change, to_line};
 use crate::agent::hook::{Subject, read_state};
 use crate::client::Client;
@@ -125,9 +126,41 @@ impl WaitTargets {
         }
     }
 
-    /// Returns whether the wait needs a host, which has not applied the target.
+    /// Returns whether the wait needs a host, which has not applied the target or is not healthy with it.
     pub(super) fn is_pending(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
-        let has_applied = if self.can_confirm(host) {
+        let has_passed = self.has_applied(rollout, host)
+            && host.service_fault.is_none()
+            && !has_halted_by_loss(rollout, host);
+        !has_passed && !host.is_drained
+    }
+
+    /// Returns whether a pending host has tried the target, and the rollout continues without it.
+    pub(super) fn is_left_behind(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
+        if rollout.halt.is_some() || self.is_unconfirmed(rollout, host) {
+            return false;
+        }
+
+        if host.set_aside.is_none() {
+            let is_final = host
+                .service_fault
+                .as_ref()
+                .is_some_and(|fault| fault.is_final);
+            return is_final && is_settled(host) && self.has_applied(rollout, host);
+        }
+
+        // A host that is set aside keeps that state while it is queued for another attempt.
+        let is_queued = host.waits_for.is_some() && !awaits_retry(host);
+        let has_failed_earlier = self
+            .find_state(rollout, host)
+            .is_some_and(|(index, state)| {
+                !host.state.is_empty() && host.state != *state && host.index < *index
+            });
+        let has_tried = self.can_confirm(host) || !has_failed_earlier;
+        has_tried && !is_queued && host.phase != Phase::RollingBack
+    }
+
+    fn has_applied(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
+        if self.can_confirm(host) {
             (self.find_confirmation(rollout, host)).is_some_and(|seen| seen.has_applied)
         } else {
             // A host hears only of changes of its own keys, so its index can stay below that of the store.
@@ -143,8 +176,7 @@ impl WaitTargets {
                         is_past
                     }
                 })
-        };
-        !has_applied && !host.is_drained
+        }
     }
 
     /// Returns whether a host's confirmation is due.
@@ -167,7 +199,8 @@ impl WaitTargets {
         };
         let is_covered = |host: &ListedHost| {
             let is_stopped = matches!(host.waits_for, Some(Obstacle::Halted { .. }))
-                || host.name == halt.host && host.phase.is_failure();
+                || host.name == halt.host && host.phase.is_failure()
+                || has_halted_by_loss(rollout, host);
             is_stopped && self.find_confirmation(rollout, host).is_some()
                 || !halt.is_of_file
                     && (self.find_state(rollout, host)).is_some_and(|(index, state)| {
@@ -269,6 +302,13 @@ impl WaitTargets {
 /// Returns whether a host has the files of its last step. With a turn, `Applied` is from a backup.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
+}
+
+/// Returns whether a host has halted the rollout by losing a service. The halt stays even if the service has come back.
+pub(super) fn has_halted_by_loss(rollout: &ListedRollout, host: &ListedHost) -> bool {
+    rollout.halt.as_ref().is_some_and(|halt| {
+        halt.host == host.name && halt.step.as_deref() == Some("observation") && !halt.is_of_file
+    })
 }
 
 fn is_within(key: &str, prefix: &str) -> bool {

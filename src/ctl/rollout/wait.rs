@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::deadline::WaitDeadline;
 use super::explain::{RESPONSE_TIMEOUT, describe, to_line};
 use super::outcome::{WaitOutcome, WaitReport};
+use super::progress::WaitProgress;
 use super::selection::RolloutSelection;
 use super::targets::WaitTargets;
 use crate::agent::hook::{Api, Subject, find_if_empty, has_keys};
@@ -14,7 +16,6 @@ use crate::ctl::{Exit, Output};
 use crate::fleet::rollout::{Group, ListedRollout, Overview, Phase, RolloutQuery};
 use crate::host::stderr;
 
-const TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time that hosts get for their confirmations, however short the timeout is.
@@ -22,6 +23,9 @@ const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
 /// The longest wait for the confirmation of a failed host. Its hook file may be corrected, or it may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
+
+/// The time that a host which is set aside gets for beginning another attempt. The listing does not show that it may.
+const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// The rollouts that a command waits for.
 pub(crate) struct AwaitedRollouts {
@@ -129,7 +133,7 @@ async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, ove
 
 impl AwaitedRollouts {
     /// Waits until all hosts have applied the keys and their hook files as they are now, a halt or a later change prevents
-    /// that, or `limit` has passed. The caller prints [`WaitReport::format_hosts`].
+    /// that, or the time is over; see [`WaitDeadline`]. The caller prints [`WaitReport::format_hosts`].
     ///
     /// # Errors
     ///
@@ -151,7 +155,7 @@ impl AwaitedRollouts {
         limit: Option<Duration>,
         has_host_list: bool,
     ) -> Result<WaitReport, Exit> {
-        let (start, limit) = (Instant::now(), limit.unwrap_or(TIMEOUT));
+        let mut deadline = WaitDeadline::new(limit);
         let prefixes = self.selection.list_prefixes().into_iter();
         let mut prefixes = Vec::from_iter(prefixes.map(|(_, prefix)| prefix));
         prefixes.dedup();
@@ -160,31 +164,12 @@ impl AwaitedRollouts {
         if matches!(self.selection, RolloutSelection::Overlapping { .. }) {
             targets.read_changes(session, &overview).await;
         }
-        let (mut outcome, mut remarks) = loop {
-            let probed = targets.list_unprobed(&overview);
-            let poll = async {
-                targets.read(&session.client, &overview).await?;
-                self.fetch(session, &probed).await
-            };
-            let patience = (start + limit).max(Instant::now() + RESPONSE_TIMEOUT);
-            let polled = timeout_at(patience, poll).await;
-            match polled.unwrap_or_else(|_| Err(Exit::refused("no response"))) {
-                Ok(latest) => {
-                    overview = self.selection.filter(latest)?;
-                    targets.observe(&overview, &probed);
-                    if let Some(outcome) = judge(&targets, &overview, start.elapsed(), limit) {
-                        break (outcome, Vec::new());
-                    }
-                }
-                Err(exit) if start.elapsed() >= limit => {
-                    let remark = format!("the last request failed: {}", exit.reason());
-                    break (WaitOutcome::TimedOut, vec![remark]);
-                }
-                Err(_) => {}
-            }
-            sleep(choose_pause(&overview, start.elapsed(), limit)).await;
-        };
-        if outcome == WaitOutcome::Applied {
+
+        let (mut outcome, last_error) = self
+            .poll(session, &mut overview, &mut targets, &mut deadline)
+            .await?;
+        let mut remarks = Vec::from_iter(last_error);
+        if matches!(outcome, WaitOutcome::Applied | WaitOutcome::FaultyHosts) {
             for rollout in &overview.rollouts {
                 if let Some(reversal) = targets.find_reversal(&session.client, rollout).await? {
                     outcome = WaitOutcome::Superseded;
@@ -192,9 +177,73 @@ impl AwaitedRollouts {
                 }
             }
         }
+
         let mut report = WaitReport::new(outcome, overview, targets);
-        report.explain(session, limit, remarks, has_host_list).await;
+        report
+            .explain(session, &deadline, remarks, has_host_list)
+            .await;
+        if session.hides_values() {
+            report.hide_output();
+        }
         Ok(report)
+    }
+
+    /// Updates `overview` until the wait has an outcome. Also returns a remark if the last request has failed.
+    async fn poll(
+        &self,
+        session: &Session,
+        overview: &mut Overview,
+        targets: &mut WaitTargets,
+        deadline: &mut WaitDeadline,
+    ) -> Result<(WaitOutcome, Option<String>), Exit> {
+        let start = Instant::now();
+        let mut progress = WaitProgress::default();
+        let mut last_undecided = start;
+
+        loop {
+            let probed = targets.list_unprobed(overview);
+            let request = async {
+                targets.read(&session.client, overview).await?;
+                self.fetch(session, &probed).await
+            };
+            let polled = timeout(deadline.remaining().max(RESPONSE_TIMEOUT), request).await;
+
+            match polled.unwrap_or_else(|_| Err(Exit::refused("no response"))) {
+                Ok(latest) => {
+                    *overview = self.selection.filter(latest)?;
+                    targets.observe(overview, &probed);
+
+                    let update = progress.update(targets, overview);
+                    // With JSON, scripts parse all of stderr as the error.
+                    if session.output != Output::Json {
+                        update.lines.iter().for_each(stderr::line);
+                    }
+                    if update.has_advanced {
+                        deadline.note_progress();
+                    }
+
+                    let is_overdue = deadline.check(session, overview).await;
+                    let may_retry = !is_overdue && last_undecided.elapsed() < RETRY_GRACE;
+                    match judge(targets, overview, start.elapsed(), is_overdue) {
+                        Some(WaitOutcome::FaultyHosts) if may_retry => {}
+                        Some(outcome) => return Ok((outcome, None)),
+                        None => last_undecided = Instant::now(),
+                    }
+                }
+                Err(exit) if deadline.remaining().is_zero() => {
+                    let remark = format!("the last request failed: {}", exit.reason());
+                    return Ok((WaitOutcome::TimedOut, Some(remark)));
+                }
+                Err(_) => {}
+            }
+
+            sleep(choose_pause(
+                overview,
+                start.elapsed(),
+                deadline.remaining(),
+            ))
+            .await;
+        }
     }
 
     async fn fetch(&self, session: &Session, probed: &[Group]) -> Result<Overview, Exit> {
@@ -210,11 +259,11 @@ impl AwaitedRollouts {
 }
 
 /// Returns the pause before the next poll. A poll costs in proportion to the hosts, so a long queue is polled less often.
-fn choose_pause(overview: &Overview, elapsed: Duration, limit: Duration) -> Duration {
+fn choose_pause(overview: &Overview, elapsed: Duration, remaining: Duration) -> Duration {
     let hosts = overview.rollouts.iter().flat_map(|one| &one.hosts);
     let waiting = hosts.filter(|host| host.phase == Phase::Waiting);
     let pause: Duration = waiting.take(40).map(|_| POLL_INTERVAL / 5).sum();
-    let longest = elapsed.min(limit.saturating_sub(elapsed));
+    let longest = elapsed.min(remaining);
     pause.min(longest).max(POLL_INTERVAL)
 }
 
@@ -223,13 +272,14 @@ fn judge(
     targets: &WaitTargets,
     overview: &Overview,
     elapsed: Duration,
-    limit: Duration,
+    is_overdue: bool,
 ) -> Option<WaitOutcome> {
     let rollouts = || overview.rollouts.iter();
     let hosts = || rollouts().flat_map(|one| one.hosts.iter().map(move |host| (one, host)));
     let is_early =
         elapsed < CONFIRMATION_MIN && hosts().any(|(one, host)| targets.is_unconfirmed(one, host));
-    let is_over = elapsed >= limit && !is_early;
+    let is_over = is_overdue && !is_early;
+
     let halts = rollouts()
         .filter(|one| targets.is_halted(one))
         .filter_map(|one| {
@@ -245,10 +295,17 @@ fn judge(
             (is_over || !is_awaited).then_some(halt.is_proven)
         });
     if let Some(is_proven) = halts.max() {
-        Some(WaitOutcome::Halted { is_proven })
-    } else if hosts().any(|(one, host)| targets.is_pending(one, host)) {
-        is_over.then_some(WaitOutcome::TimedOut)
-    } else {
+        return Some(WaitOutcome::Halted { is_proven });
+    }
+
+    let pending = || hosts().filter(|(rollout, host)| targets.is_pending(rollout, host));
+    if pending().next().is_none() {
         Some(WaitOutcome::Applied)
+    } else if pending().all(|(rollout, host)| targets.is_left_behind(rollout, host)) {
+        Some(WaitOutcome::FaultyHosts)
+    } else if is_over {
+        Some(WaitOutcome::TimedOut)
+    } else {
+        None
     }
 }

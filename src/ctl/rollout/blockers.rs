@@ -1,0 +1,134 @@
+//! The causes of waits, with the commands that end them.
+
+use super::explain::{SilentHosts, to_line};
+use crate::fleet::rollout::{
+    ListedBlocker, ListedHost, ListedRollout, Obstacle, OutCause, Overview,
+};
+
+/// The hosts that wait for one reason.
+pub(crate) struct Waiters<'a> {
+    hosts: Vec<&'a str>,
+    obstacle: &'a Obstacle,
+    /// The exact cause for the first host, from cluster version 6 on.
+    blocker: Option<&'a ListedBlocker>,
+}
+
+/// Groups the waiting hosts of a rollout by their reasons. Halts and hosts that are set aside have their own explanations.
+pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
+    let mut groups: Vec<Waiters<'_>> = Vec::new();
+
+    for host in &rollout.hosts {
+        let Some(obstacle) = &host.waits_for else {
+            continue;
+        };
+        if host.is_drained || matches!(obstacle, Obstacle::Halted { .. }) || awaits_retry(host) {
+            continue;
+        }
+
+        let waiter = Waiters {
+            hosts: vec![&host.name],
+            obstacle,
+            blocker: host.blocker.as_ref(),
+        };
+        let reason = waiter.reason();
+        match groups.iter_mut().find(|group| group.reason() == reason) {
+            Some(group) => group.hosts.push(&host.name),
+            None => groups.push(waiter),
+        }
+    }
+    groups
+}
+
+/// Lists the reboots that wait, each by itself.
+pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
+    let waiters = overview.reboots.iter().filter_map(|reboot| {
+        Some(Waiters {
+            hosts: vec![&reboot.host],
+            obstacle: reboot.waits_for.as_ref()?,
+            blocker: reboot.blocker.as_ref(),
+        })
+    });
+    waiters.collect()
+}
+
+/// Returns whether a host waits only because it is set aside.
+pub(super) fn awaits_retry(host: &ListedHost) -> bool {
+    host.blocker
+        .as_ref()
+        .is_some_and(|blocker| blocker.kind == "set-aside")
+}
+
+impl Waiters<'_> {
+    /// Names the hosts, their reason, and the command that ends the wait.
+    pub(crate) fn describe(&self, silent: &SilentHosts) -> String {
+        let verb = if self.hosts.len() == 1 {
+            "waits"
+        } else {
+            "wait"
+        };
+
+        let mut text = format!("{} {verb}: {}", self.hosts.join(", "), self.reason());
+        if let Some(advice) = self.advise(silent) {
+            text += &format!("; {advice}");
+        }
+        to_line(&text)
+    }
+
+    /// Returns whether a host is one of the waiters, or the one that they wait for.
+    pub(super) fn involves(&self, host: &str) -> bool {
+        self.hosts.contains(&host) || self.waits_for(host)
+    }
+
+    pub(super) fn waits_for(&self, host: &str) -> bool {
+        self.obstacle.host() == Some(host)
+    }
+
+    /// Returns whether the coordinator has found that no pending turn can end the wait.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.blocker.is_some_and(|blocker| blocker.is_stuck)
+    }
+
+    /// Returns whether the awaited host is broken or drained, and so may not return without an operator.
+    pub(crate) fn may_need_operator(&self) -> bool {
+        matches!(
+            self.out_cause(),
+            Some(OutCause::Broken { .. } | OutCause::Drained)
+        )
+    }
+
+    /// Returns the host and the hook of an awaited turn, which may belong to another rollout.
+    pub(super) fn awaited_turn(&self) -> Option<(&str, &str)> {
+        let OutCause::Turn { hook } = self.out_cause()? else {
+            return None;
+        };
+        Some((self.obstacle.host()?, hook))
+    }
+
+    pub(super) fn reason(&self) -> String {
+        match self.blocker {
+            Some(blocker) => blocker.reason.clone(),
+            None => self.obstacle.to_string(),
+        }
+    }
+
+    fn out_cause(&self) -> Option<&OutCause> {
+        if let Obstacle::Out { cause, .. } | Obstacle::LastInstance { cause, .. } = self.obstacle {
+            Some(cause)
+        } else {
+            None
+        }
+    }
+
+    fn advise(&self, silent: &SilentHosts) -> Option<String> {
+        if let Some(blocker) = self.blocker {
+            return blocker.advice();
+        }
+
+        // Below cluster version 6, only a release ends a wait. Releasing a host that is at work would take two hosts out.
+        let awaited = self.obstacle.host()?;
+        if !silent.has(awaited) && !self.may_need_operator() {
+            return None;
+        }
+        Some(format!("to go on anyway: {}", self.obstacle.advice()?))
+    }
+}

@@ -1,0 +1,200 @@
+//! The time at which a wait gives up.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::blockers::{Waiters, list_waiting_hooks};
+use super::explain::RESPONSE_TIMEOUT;
+use crate::ctl::session::Session;
+use crate::fleet::report::view::{Host, Presence};
+use crate::fleet::report::{DEAD, NOT_RUNNING};
+use crate::fleet::rollout::{Overview, Phase};
+
+/// The time without progress after which a wait without `--timeout` gives up, unless a live host is in a turn.
+const IDLE_LIMIT: Duration = Duration::from_secs(300);
+
+/// The same limit during a turn whose hook may have died, because no report of its host can be read. It exceeds the sum of
+/// the default timeouts of a turn.
+const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
+
+/// The time between two checks of a long turn.
+const EXTENSION: Duration = Duration::from_secs(10);
+
+/// The end of a wait: fixed with `--timeout`, and otherwise postponed by progress.
+pub(super) struct WaitDeadline {
+    timeout: Option<Duration>,
+    last_progress: Instant,
+    end: Instant,
+}
+
+impl WaitDeadline {
+    pub(super) fn new(timeout: Option<Duration>) -> Self {
+        let now = Instant::now();
+        Self {
+            timeout,
+            last_progress: now,
+            end: now + timeout.unwrap_or(IDLE_LIMIT),
+        }
+    }
+
+    pub(super) fn remaining(&self) -> Duration {
+        self.end.saturating_duration_since(Instant::now())
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        if self.timeout.is_none() {
+            *self = Self::new(None);
+        }
+    }
+
+    /// Returns whether the wait must give up. Without `--timeout`, a live host's turn postpones that.
+    pub(super) async fn check(&mut self, session: &Session, overview: &Overview) -> bool {
+        // Extend ahead of the end, so that one failed poll does not end the wait.
+        let needs_extension = self.timeout.is_none() && self.remaining() < EXTENSION;
+        if needs_extension && !list_running_turns(overview).is_empty() {
+            let reports = match timeout(RESPONSE_TIMEOUT, session.client.read_fleet()).await {
+                Ok(Ok(view)) => view.hosts,
+                Ok(Err(_)) | Err(_) => Vec::new(),
+            };
+            if has_live_turn(overview, &reports, self.last_progress.elapsed()) {
+                self.end = Instant::now() + 2 * EXTENSION;
+            }
+        }
+
+        self.remaining().is_zero()
+    }
+
+    /// Returns the state of the rollout once the deadline has passed.
+    pub(super) fn describe(&self) -> String {
+        match self.timeout {
+            Some(timeout) => format!("not complete after {} s", timeout.as_secs_f64()),
+            None => format!(
+                "not complete, and has made no progress for {} s",
+                self.last_progress.elapsed().as_secs()
+            ),
+        }
+    }
+}
+
+/// Returns whether a live host is in a turn, after `idle` without progress.
+fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool {
+    let trusts_records = idle < UNOBSERVED_TURN_LIMIT;
+    list_running_turns(overview)
+        .iter()
+        .any(|(host, hook)| is_hook_alive(reports, host, hook).unwrap_or(trusts_records))
+}
+
+/// Lists the host and the hook of each turn that the rollouts run or wait for, except those known to be stuck.
+fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
+    let mut turns = Vec::new();
+
+    for rollout in &overview.rollouts {
+        let waits = list_waiting_hooks(rollout);
+        let own = rollout
+            .hosts
+            .iter()
+            .filter(|host| matches!(host.phase, Phase::Changing | Phase::RollingBack))
+            .filter(|host| !host.is_drained && host.waits_for.is_none())
+            .map(|host| (host.name.as_str(), rollout.group.hook.as_str()));
+        let awaited = waits.iter().filter_map(Waiters::awaited_turn);
+
+        for (host, hook) in own.chain(awaited) {
+            let is_stuck = waits
+                .iter()
+                .any(|waiters| waiters.is_stuck() && waiters.waits_for(host));
+            if !is_stuck {
+                turns.push((host.to_owned(), hook.to_owned()));
+            }
+        }
+    }
+    turns
+}
+
+/// Returns whether a host reports that a hook's process runs, or none if the reports do not tell.
+fn is_hook_alive(reports: &[Host], host: &str, hook: &str) -> Option<bool> {
+    let report = reports.iter().find(|report| report.name == host)?;
+    if matches!(report.state, Presence::Silent | Presence::Revoked) {
+        return Some(false);
+    }
+
+    let item = report.items.hooks.iter().find(|item| item.name == hook)?;
+    Some(item.state != DEAD && item.state != NOT_RUNNING)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fleet::report::view::Role;
+    use crate::fleet::report::{Item, Level};
+
+    const TEN_MINUTES: Duration = Duration::from_secs(600);
+    const ONE_DAY: Duration = Duration::from_secs(86_400);
+
+    /// Returns a rollout of the hook `app` in which w1 has this phase, and w2 waits.
+    fn list_rollout(phase: &str, obstacle: &Value, is_stuck: bool) -> Overview {
+        let host = |name: &str, phase: &str| json!({"name": name, "phase": phase, "index": 1, "state": "a", "hasTurn": phase == "changing", "recursive": true});
+        let mut waiter = host("w2", "waiting");
+        waiter["waitsFor"] = obstacle.clone();
+        waiter["blocker"] = json!({"isStuck": is_stuck});
+
+        let rollout = json!({"api": "v2", "key": "/a", "hook": "app", "atOnce": 1, "hosts": [host("w1", phase), waiter]});
+        serde_json::from_value(json!({"revision": 1, "drains": [], "rollouts": [rollout]})).unwrap()
+    }
+
+    fn report(presence: Presence, hook: &str, state: &str) -> [Host; 1] {
+        let mut host = Host::new("w1", Role::Worker);
+        host.state = presence;
+        host.items.hooks.push(Item::new(hook, state, Level::Ok));
+        [host]
+    }
+
+    #[test]
+    fn a_turn_is_live_while_its_host_reports_a_running_hook() {
+        let overview = list_rollout("changing", &json!({"kind": "busy", "host": "w1"}), false);
+        let running = report(Presence::Reporting, "app", "running");
+        assert!(has_live_turn(&overview, &running, ONE_DAY));
+
+        for reports in [
+            report(Presence::Silent, "app", "running"),
+            report(Presence::Reporting, "app", "dead"),
+            report(Presence::Reporting, "app", "not running"),
+        ] {
+            assert!(!has_live_turn(&overview, &reports, TEN_MINUTES));
+        }
+    }
+
+    #[test]
+    fn without_reports_a_turn_counts_for_a_limited_time_unless_it_is_stuck() {
+        let busy = json!({"kind": "busy", "host": "w1"});
+        let running = list_rollout("changing", &busy, false);
+        assert!(has_live_turn(&running, &[], TEN_MINUTES));
+        assert!(!has_live_turn(&running, &[], ONE_DAY));
+
+        let stuck = list_rollout("changing", &busy, true);
+        assert!(!has_live_turn(&stuck, &[], TEN_MINUTES));
+    }
+
+    #[test]
+    fn the_awaited_turn_of_another_hook_counts() {
+        let reports = report(Presence::Reporting, "db", "running");
+        for (cause, is_live) in [("turn", true), ("broken", false)] {
+            let out = json!({"kind": "out", "host": "w1", "cause": {"kind": cause, "hook": "db"}});
+            let overview = list_rollout("applied", &out, false);
+            assert_eq!(has_live_turn(&overview, &reports, TEN_MINUTES), is_live);
+        }
+    }
+
+    #[test]
+    fn progress_postpones_only_the_default_deadline() {
+        for (timeout, is_over) in [(None, false), (Some(TEN_MINUTES), true)] {
+            let mut deadline = WaitDeadline::new(timeout);
+            deadline.end = Instant::now();
+
+            deadline.note_progress();
+            assert_eq!(deadline.remaining().is_zero(), is_over);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! `etcdctl rollout resume`, `release` and `override`: the commands that end a halt or a wait.
+
+use super::explain::{describe, to_line};
+use crate::ctl::Exit;
+use crate::ctl::security::auth::print_done;
+use crate::ctl::session::Session;
+use crate::fleet::rollout::{Group, ListedRollout, Order, Overview, Phase};
+
+/// Ends the halts of the rollouts, and lets their hosts that are set aside try again.
+pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), Exit> {
+    let mut lines = Vec::new();
+
+    for rollout in overview.rollouts {
+        let state = rollout.halt.map_or("is not halted", |_| "resumed");
+        let mut line = format!("Rollout of {} {state}", describe(&rollout.group));
+
+        let set_aside = rollout.hosts.iter().filter(|host| host.set_aside.is_some());
+        let names = Vec::from_iter(set_aside.map(|host| to_line(&host.name)));
+        if !names.is_empty() {
+            line += &format!("; {} may try again", names.join(", "));
+        }
+        lines.push(line);
+
+        let order = Order {
+            group: rollout.group,
+            host: None,
+            seen: Some(overview.revision),
+        };
+        session.client.send_order(&order).await?;
+    }
+    print_done(session, &lines.join("\n"))
+}
+
+/// Takes a host's turn in each of the rollouts.
+pub(super) async fn release(session: &Session, overview: Overview, name: &str) -> Result<(), Exit> {
+    let mut lines = Vec::new();
+
+    for ListedRollout { group, hosts, .. } in overview.rollouts {
+        let Some(host) = hosts.iter().find(|host| host.name == name) else {
+            continue;
+        };
+        let state = if host.has_turn || host.phase == Phase::RolledBack {
+            "released"
+        } else {
+            "has no turn"
+        };
+        let rollout = describe(&group);
+        lines.push(format!("Host {name} {state} in the rollout of {rollout}"));
+
+        let order = Order {
+            group,
+            host: Some(name.to_owned()),
+            seen: Some(overview.revision),
+        };
+        session.client.send_order(&order).await?;
+    }
+
+    if lines.is_empty() {
+        return Err(refuse_host(name));
+    }
+    print_done(session, &lines.join("\n"))
+}
+
+/// Ends all that a host holds up, also outside its rollouts, and names the instances that the cluster forgets.
+pub(super) async fn release_everywhere(
+    session: &Session,
+    overview: Overview,
+    name: &str,
+) -> Result<(), Exit> {
+    let remembered = list_instance_keys(&overview, name);
+
+    if !session.client.release_host(name).await? {
+        let mut hosts = overview.rollouts.iter().flat_map(|rollout| &rollout.hosts);
+        if remembered.is_empty() && !hosts.any(|host| host.name == name) {
+            return Err(refuse_host(name));
+        }
+        let text = format!("Host {name} has no turn, and holds up no other host");
+        return print_done(session, &text);
+    }
+
+    let mut text = format!("Host {name} released: no rollout or reboot waits for it");
+    // The release has succeeded even if this request fails.
+    if let Ok(after) = session.client.fetch_rollouts().await {
+        let remaining = list_instance_keys(&after, name);
+        for key in remembered.iter().filter(|key| !remaining.contains(key)) {
+            text += &format!("\nThe cluster has forgotten the instance {}", to_line(key));
+        }
+    }
+    print_done(session, &text)
+}
+
+/// Overrides a host's waits in the rollouts.
+pub(super) async fn override_waits(
+    session: &Session,
+    overview: Overview,
+    name: &str,
+) -> Result<(), Exit> {
+    let mut registered = Vec::new();
+    let mut waiting = Vec::new();
+    for rollout in &overview.rollouts {
+        for host in rollout.hosts.iter().filter(|host| host.name == name) {
+            registered.push(&rollout.group);
+            if host.waits_for.is_some() || host.phase == Phase::Waiting {
+                waiting.push(&rollout.group);
+            }
+        }
+    }
+
+    if registered.is_empty() {
+        return Err(refuse_host(name));
+    }
+    // If the host seems to wait nowhere, let the cluster decide and explain its refusal.
+    let groups = if waiting.is_empty() {
+        registered
+    } else {
+        waiting
+    };
+
+    let mut lines = Vec::new();
+    for group in groups {
+        lines.push(send_override(session, name, Some(group)).await?);
+    }
+    print_done(session, &lines.join("\n"))
+}
+
+/// Overrides all waits of a host, including that of its reboot.
+pub(super) async fn override_everywhere(session: &Session, name: &str) -> Result<(), Exit> {
+    print_done(session, &send_override(session, name, None).await?)
+}
+
+/// Sends an override, and returns a line that says what it takes down.
+async fn send_override(
+    session: &Session,
+    name: &str,
+    group: Option<&Group>,
+) -> Result<String, Exit> {
+    let response = session.client.override_wait(name, group).await?;
+
+    let place = group
+        .map(|group| format!(" in the rollout of {}", describe(group)))
+        .unwrap_or_default();
+    let line = match response.blocker.and_then(|blocker| blocker.consequence) {
+        Some(harm) => format!("Host {name} may go on{place}, which {harm}"),
+        None => format!(
+            "Host {name} will not wait for the health of other hosts{place}; halts and at-once still apply"
+        ),
+    };
+    Ok(to_line(&line))
+}
+
+fn list_instance_keys<'a>(overview: &'a Overview, host: &str) -> Vec<&'a str> {
+    overview
+        .instances
+        .iter()
+        .filter(|instance| instance.host == host)
+        .map(|instance| instance.key.as_str())
+        .collect()
+}
+
+fn refuse_host(name: &str) -> Exit {
+    Exit::refused(format!(
+        "the host {name} is in no such rollout: see etcdctl rollout status"
+    ))
+}

@@ -162,6 +162,7 @@ groups:
 
       - alert: EtcdHostFailing
         # A fault of 5 minutes. The window bridges a restart of the host or of the only member.
+        # The check `rollout` includes waits that no pending turn can end.
         expr: max by (job, check) (max_over_time(oxetcd_hosts_failing{check!="silent"}[2m])) > 0
         for: 7m
         labels: {severity: warning}

@@ -161,6 +161,20 @@ tests:
       - expr: count by (check) (ALERTS{alertname="EtcdHostFailing", alertstate="firing"})
         eval_time: 11m
         exp_samples: [{labels: '{check="backup"}', value: 1}]
+  - name: EtcdHostFailing fires for a wait that stays stuck, and ends after it
+    interval: 15s
+    input_series:
+      - {series: 'oxetcd_hosts_failing{job="etcd",instance="n1",check="rollout"}', values: 1x40 0x20}
+    alert_rule_test:
+      - {alertname: EtcdHostFailing, eval_time: 6m, exp_alerts: []}
+      - alertname: EtcdHostFailing
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: etcd, check: rollout, severity: warning}
+            exp_annotations:
+              summary: "Hosts with a failing rollout: 1."
+              action: "etcdctl doctor, as root on a member, names them and the causes."
+      - {alertname: EtcdHostFailing, eval_time: 14m, exp_alerts: []}
   - name: EtcdHostSilent
     interval: 15s
     input_series:

@@ -3,25 +3,17 @@
 import contextlib
 import itertools
 import json
-import sys
 import threading
 import time
-from pathlib import Path
 
-import psycopg
 import pytest
 from fixture.gateway import Gateway, Refused, to_range
+from fixture.patroni import FAILOVER_TIMEOUT, RETRY_TIMEOUT, TTL, WITH_DAEMONS, Patroni, query, write
 from fixture.ports import free_ports
 from fixture.processes import kill_tree, wait_for
 
 PREFIX = "/service/pg/"
 USER = ("patroni", "patroni-secret")
-# Patroni's minimum. It demotes a primary that could not renew its lease for RETRY_TIMEOUT.
-TTL, RETRY_TIMEOUT = 20, 9
-# The lease, which a new leader of the members extends once, and a promotion on a loaded host.
-FAILOVER_TIMEOUT = 2 * TTL + 80
-# Options of unshare: namespaces with which the daemons of a program end, and their shared memory.
-WITH_DAEMONS = ("--pid", "--ipc", "--mount-proc", "--kill-child")
 
 TEMPLATE = """\
 defaults
@@ -39,58 +31,6 @@ listen primary
   {%- endif %}
   {%- endif %}
 """
-
-
-def query(port, statement):
-    """Return the first value of the result, or None after any failure."""
-    address = {"host": "127.0.0.1", "port": port, "user": "postgres", "connect_timeout": 10, "sslmode": "disable"}
-    with contextlib.suppress(psycopg.Error), psycopg.connect(**address, autocommit=True) as connection:
-        return connection.execute(statement).fetchone()[0]
-    return None
-
-
-def write(port):
-    """Return the port of the server that committed a write, or None."""
-    # Without DDL and tables, this still needs a primary: it assigns a transaction id and commits it.
-    return query(port, "select inet_server_port() where pg_current_xact_id() is not null")
-
-
-class Patroni:
-    def __init__(self, name, cluster, processes):
-        self.name, (self.port, api_port) = name, free_ports(2)
-        home = processes.folder / name
-        home.mkdir()
-        hosts = [f"127.0.0.1:{member.v3_port}" for member in cluster.members]
-        (home / "patroni.yaml").write_text(json.dumps({
-            "scope": "pg",
-            "name": name,
-            "etcd3": {"hosts": hosts, "protocol": "https", "cacert": str(cluster.ca),
-                      "username": USER[0], "password": USER[1]},
-            "restapi": {"listen": f"127.0.0.1:{api_port}", "connect_address": f"127.0.0.1:{api_port}"},
-            "watchdog": {"mode": "off"},
-            "bootstrap": {"dcs": {"ttl": TTL, "loop_wait": 1, "retry_timeout": RETRY_TIMEOUT}, "initdb": ["no-sync"]},
-            "postgresql": {
-                "listen": f"127.0.0.1:{self.port}",
-                "connect_address": f"127.0.0.1:{self.port}",
-                "bin_dir": str(max(Path("/usr/lib/postgresql").glob("*/bin"))),
-                "data_dir": str(home / "data"),
-                "pgpass": str(home / "pgpass"),
-                "authentication": {"superuser": {"username": "postgres"}, "replication": {"username": "replicator"}},
-                "pg_hba": ["host all all 127.0.0.1/32 trust", "host replication all 127.0.0.1/32 trust"],
-                "parameters": {"unix_socket_directories": "", "fsync": "off", "shared_buffers": "16MB",
-                               "dynamic_shared_memory_type": "mmap"},
-                "basebackup": {"checkpoint": "fast"},
-            },
-        }))
-        self.processes, self.config = processes, home / "patroni.yaml"
-        self.start()
-
-    def start(self):
-        # PostgreSQL refuses to run as root.
-        self.process = self.processes.start(
-            self.name, "unshare", "--map-user=postgres", "--map-group=postgres", *WITH_DAEMONS,
-            sys.executable, "-B", "-m", "patroni", self.config,
-        )
 
 
 class Sampler(contextlib.AbstractContextManager):
@@ -157,9 +97,11 @@ def test_failover(start_cluster, programs, processes):
     cluster = start_cluster(has_tls=True, election_ms=1000)
     add_limited_user(cluster)
     proxy = start_proxy(cluster, programs, processes)
-    first = Patroni("first", cluster, processes)
+    hosts = [f"127.0.0.1:{member.v3_port}" for member in cluster.members]
+    etcd3 = {"hosts": hosts, "protocol": "https", "cacert": str(cluster.ca), "username": USER[0], "password": USER[1]}
+    first = Patroni("first", etcd3, processes)
     wait_for(lambda: write(proxy) == first.port, "HAProxy reaches the first primary", FAILOVER_TIMEOUT)
-    second = Patroni("second", cluster, processes)
+    second = Patroni("second", etcd3, processes)
 
     with Sampler([first, second]) as sampler:
         # The loss of the members' leader alone changes nothing, also once a lease that is not renewed would have ended.

@@ -63,6 +63,7 @@ static FILES: &[File] = &[
     file!("hosts/panel.js", JAVASCRIPT),
     file!("hosts/rollouts.js", JAVASCRIPT),
     file!("hosts/view.js", JAVASCRIPT),
+    file!("hosts/waits.js", JAVASCRIPT),
     file!("v3/api.js", JAVASCRIPT),
     file!("v3/bytes.js", JAVASCRIPT),
     file!("v3/edit.js", JAVASCRIPT),

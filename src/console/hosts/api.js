@@ -26,6 +26,10 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {{reason: string} | null} drain
  * @property {{level: Level, check: string, text: string}[]} problems
  * @typedef {{member: string, unreached: string[], hosts: Host[]}} Fleet
+ * @typedef {{kind: string, reason: string, isStuck: boolean, command: string | null, consequence: string | null}} Blocker
+ * @typedef {{host: string, key: string, health: string}} Instance
+ * @typedef {{host: string, blocker?: Blocker}} Reboot
+ * @typedef {{rollouts: Rollout[], instances?: Instance[], reboots?: Reboot[], out?: {host: string}[]}} Overview
  * @typedef {object} Registration
  * @property {string} name The name of the host.
  * @property {string} phase
@@ -37,9 +41,12 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {boolean} [isDrained]
  * @property {boolean} [lacksRule]
  * @property {string | null} [file] The digest of its hook file.
- * @property {{kind: string} | null} [waitsFor]
+ * @property {{kind: string, host?: string, cause?: {kind: string}} | null} [waitsFor]
  * @property {string | null} [waitReason]
  * @property {string | null} [overrideCommand]
+ * @property {Blocker} [blocker] The exact cause of its wait, from cluster version 6 on.
+ * @property {string} [setAside] The reason why the rollout continues although this host has failed.
+ * @property {{reason: string, isFinal: boolean}} [serviceFault]
  * @typedef {object} Halt
  * @property {string} host
  * @property {number} index
@@ -48,6 +55,7 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {number | null} [time] In seconds since 1970.
  * @property {string | null} [step]
  * @property {string | null} [output]
+ * @property {boolean} [isOutputWithheld]
  * @property {string} [resumeCommand]
  * @typedef {object} Rollout
  * @property {'v2' | 'v3'} api
@@ -71,19 +79,21 @@ export const readFleet = () => read('/v2/fleet');
 
 /**
  * Reads the rollouts, with the change that each is about. That is taken from `known` while the index stays the same.
- * @type {(known: Rollout[]) => Promise<Rollout[]>}
+ * @type {(known: Rollout[]) => Promise<Overview>}
  */
 export async function readRollouts(known) {
-  /** @type {Rollout[]} */
-  const rollouts = (await read('/v2/rollouts')).rollouts;
+  /** @type {Overview} */
+  const overview = await read('/v2/rollouts');
   /** @param {Rollout} rollout */
   const identify = (rollout) => JSON.stringify([rollout.api, rollout.keys, findIndex(rollout)]);
   const changes = new Map(known.map((rollout) => [identify(rollout), rollout.change]));
-  return Promise.all(rollouts.map(async (rollout) => {
+
+  const rollouts = await Promise.all(overview.rollouts.map(async (rollout) => {
     const change = changes.get(identify(rollout));
     // After a failure, the next poll tries again.
     return { ...rollout, change: change === undefined ? await readChange(rollout).catch(() => undefined) : change };
   }));
+  return { ...overview, rollouts };
 }
 
 /** @param {Rollout} rollout */

@@ -7,6 +7,7 @@ import { formatTime } from '../recorded.js';
 import { fromText } from '../v3/bytes.js';
 import { toHash as toV3Hash } from '../v3/place.js';
 import { createLines, createMark } from './elements.js';
+import { createAdvice, describeFault, describeWait, listFleetGroups } from './waits.js';
 
 /**
  * @typedef {import('./api.js').Host} Host
@@ -15,19 +16,23 @@ import { createLines, createMark } from './elements.js';
 
 const FAILURES = ['failed', 'rejected', 'rolling-back', 'rolled-back'];
 
+const OUTPUT_WITHHELD = 'Its output needs permission: root can read it and, with "show-output: readers", so can those who may read all keys of the hook.';
+
 /** The state of a held hook, which keeps the files of another cluster. */
 const NO_STATE = 'none';
 
 /**
- * Lists each rollout with its hosts. `hosts` is empty if the reports cannot be read.
- * @type {(rollouts: Rollout[], hosts: Host[]) => import('./elements.js').List}
+ * Lists each rollout with its hosts, then the waiting reboots and the unhealthy instances.
+ * `hosts` is empty if the reports cannot be read.
+ * @type {(overview: import('./api.js').Overview, hosts: Host[]) => import('./elements.js').List}
  */
-export function listRollouts(rollouts, hosts) {
+export function listRollouts(overview, hosts) {
+  const { rollouts } = overview;
   const byName = new Map(hosts.map((host) => [host.name, host]));
   const halted = rollouts.filter(({ halt }) => halt).length;
   return {
     columns: ['Host', 'State', 'Detail'],
-    groups: rollouts.map((rollout) => createGroup(rollout, byName)),
+    groups: [...rollouts.map((rollout) => createGroup(rollout, byName)), ...listFleetGroups(overview)],
     summary: formatPlural(rollouts.length, 'rollout') + (halted > 0 ? `, ${formatCount(halted)} halted` : ''),
   };
 }
@@ -38,19 +43,19 @@ function createGroup({ api, key, hook, atOnce, halt, hosts, change }, byName) {
   const latest = hosts.find((host) => host.index === index && host.state !== NO_STATE)?.state;
   const files = [...new Set(hosts.map(({ file }) => file).filter(Boolean))];
   const rows = hosts.map((host) => {
-    const { name, phase, state, hasTurn, isDrained } = host;
+    const { name, phase, state, hasTurn, isDrained, blocker, setAside, serviceFault } = host;
     const doubt = findDoubt(byName.get(name), hook);
     const isBehind = phase === 'applied' && (state !== latest || host.waitsFor);
     const lag = state === NO_STATE ? 'held' : 'behind';
     const word = isBehind ? lag : phase.replace('-', ' ');
-    const words = [word, hasTurn && 'has the turn', isDrained && 'drained', doubt !== `hook: ${word}` && doubt];
+    const words = [word, setAside && 'set aside', serviceFault && 'unhealthy', hasTurn && 'has the turn', isDrained && 'drained', doubt !== `hook: ${word}` && doubt];
     /** @type {import('./elements.js').Row['level']} */
     let level = phase === 'applied' && !isBehind ? 'ok' : 'unknown';
-    if (FAILURES.includes(phase)) level = 'problem';
-    else if (doubt) level = 'warning';
-    return { host: name, level, cells: [words.filter(Boolean).join(', '), createLines(listDetails(host, files))] };
+    if (FAILURES.includes(phase) || blocker?.isStuck || serviceFault?.isFinal) level = 'problem';
+    else if (doubt || serviceFault) level = 'warning';
+    return { host: name, level, cells: [words.filter(Boolean).join(', '), createLines(listDetails(host, files, byName))] };
   });
-  const applied = hosts.filter(({ phase, state, waitsFor }) => phase === 'applied' && state === latest && !waitsFor).length;
+  const applied = hosts.filter((host) => host.phase === 'applied' && host.state === latest && !host.waitsFor && !host.serviceFault).length;
   const href = api === 'v3' ? toV3Hash({ list: 'keys', prefix: fromText(key) }) : toTreeHash(key, false);
   const title = [
     element('strong', { class: 'code' }, hook),
@@ -69,20 +74,17 @@ function createGroup({ api, key, hook, atOnce, halt, hosts, change }, byName) {
  * @param {import('./api.js').Halt} halt
  * @returns {HTMLElement}
  */
-export function describeHalt({ host, index, state, reason, time, step, output, resumeCommand }) {
+export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, resumeCommand }) {
   const when = time ? formatTime(time * 1000) : `index ${index}`;
   return element(
     'div',
     { class: 'halt' },
     createMark('problem', `Halted by ${host} at ${when}${step ? `, in the step ${step}` : ''}: ${reason}`),
     output && element('pre', { class: 'value', tabindex: '0' }, output),
-    state ? null : element('p', { class: 'hint' }, 'Its output needs permission to read all keys of the hook.'),
+    isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
     resumeCommand && createAdvice('Correct the keys or the hook file, or try again', resumeCommand),
   );
 }
-
-/** @type {(text: string, command: string) => HTMLElement} */
-const createAdvice = (text, command) => element('p', {}, `${text}: `, element('code', { class: 'code' }, command));
 
 /** @type {(change: HTMLDetailsElement, isHalted: boolean) => HTMLElement} */
 function showChange(change, isHalted) {
@@ -93,11 +95,13 @@ function showChange(change, isHalted) {
   return element('div', {}, element('p', { class: 'hint' }, 'Last recorded change'), copy);
 }
 
-/** @type {(host: import('./api.js').Registration, files: unknown[]) => import('./elements.js').Content[]} */
-function listDetails({ reason, waitsFor, waitReason, overrideCommand, file, lacksRule }, files) {
+/** @type {(host: import('./api.js').Registration, files: unknown[], byName: Map<string, Host>) => import('./elements.js').Content[]} */
+function listDetails(host, files, byName) {
+  const { reason, file, lacksRule } = host;
   const lines = [
     reason,
-    ...(waitsFor?.kind === 'halted' ? [] : [waitReason, overrideCommand && createAdvice('To go on anyway', overrideCommand)]),
+    ...describeFault(host),
+    ...describeWait(host, byName),
     file && files.length > 1 && `hook file ${files.indexOf(file) + 1} of ${files.length}`,
     lacksRule && 'Its hook lacks the rule of 0.3.0: its turn may end before the service is back.',
   ];

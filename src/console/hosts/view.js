@@ -41,8 +41,8 @@ export class HostsView {
   #place = null;
   /** @type {import('./api.js').Fleet | null} Null unless the last request succeeded: an old report must not look current. */
   #fleet = null;
-  /** @type {import('./api.js').Rollout[] | null} */
-  #rollouts = null;
+  /** @type {import('./api.js').Overview | null} */
+  #overview = null;
   #requests = 0;
   #timer = 0;
   #filter = /** @type {HTMLInputElement} */ (part('filter'));
@@ -79,9 +79,9 @@ export class HostsView {
     this.#place = { list, host: new URLSearchParams(query).get('host') ?? '' };
     part('main').hidden = false;
     for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
-    if (list !== 'rollouts') this.#rollouts = null;
+    if (list !== 'rollouts') this.#overview = null;
     this.#draw();
-    if (list !== previous?.list || (this.#place.host && !this.#rollouts)) this.#poll();
+    if (list !== previous?.list || (this.#place.host && !this.#overview)) this.#poll();
     if (!this.#place.host && previous?.host) this.#listLinks().find((link) => link.textContent === previous.host)?.focus();
   }
 
@@ -96,7 +96,7 @@ export class HostsView {
   }
 
   #forget() {
-    [this.#fleet, this.#rollouts] = [null, null];
+    [this.#fleet, this.#overview] = [null, null];
     this.#requests += 1;
     showMessage(part('notice'), null);
   }
@@ -107,11 +107,11 @@ export class HostsView {
     this.#requests += 1;
     const request = this.#requests;
     const needsRollouts = this.#place.list === 'rollouts' || this.#place.host;
-    const [fleet, rollouts] = await Promise.allSettled([readFleet(), needsRollouts ? readRollouts(this.#rollouts ?? []) : null]);
+    const [fleet, rollouts] = await Promise.allSettled([readFleet(), needsRollouts ? readRollouts(this.#overview?.rollouts ?? []) : null]);
     if (request !== this.#requests) return;
     this.#timer = setTimeout(() => this.#poll(), INTERVAL);
     this.#fleet = fleet.status === 'fulfilled' ? fleet.value : null;
-    this.#rollouts = rollouts.status === 'fulfilled' ? rollouts.value : null;
+    this.#overview = rollouts.status === 'fulfilled' ? rollouts.value : null;
     const unreached = this.#fleet?.unreached.join(', ');
     showMessage(part('notice'), [
       fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
@@ -141,7 +141,7 @@ export class HostsView {
   /** @type {(name: string) => List | null} */
   #makeList(name) {
     const hosts = this.#fleet?.hosts;
-    if (name === 'rollouts') return this.#rollouts && listRollouts(this.#rollouts, hosts ?? []);
+    if (name === 'rollouts') return this.#overview && listRollouts(this.#overview, hosts ?? []);
     return hosts ? LISTS[name](hosts) : null;
   }
 
@@ -164,7 +164,7 @@ export class HostsView {
     if (name) document.body.dataset.key = 'open';
     else delete document.body.dataset.key;
     setText(part('name'), name ?? '');
-    patch(part('details'), host ? describeHost(host, this.#rollouts ?? []) : [element('p', { class: 'hint' }, 'No host of this name is known.')]);
+    patch(part('details'), host ? describeHost(host, this.#overview?.rollouts ?? []) : [element('p', { class: 'hint' }, 'No host of this name is known.')]);
   }
 
   #listLinks() {

@@ -56,7 +56,10 @@ class Service:
             return not progress["lacksReports"] and progress
 
         path = self.to_path()
-        return {follower["host"]: follower["isFailing"] for follower in wait_for(ask, "the member has all reports")["pending"]}
+        return {
+            follower["host"]: follower["isFailing"]
+            for follower in wait_for(ask, "the member has all reports")["pending"]
+        }
 
     def wait_for_pending(self, expected):
         wait_for(lambda: self.list_pending() == expected, f"the pending followers are {expected}")
@@ -84,7 +87,12 @@ def start_balancer(processes, daemon, service, **settings):
     balancer = HookHost(daemon.fleet.programs, processes, daemon.label, f"unix://{daemon.socket}", service.api)
     text = "{% for node in ls('DIRECTORY') %}{{ node.value }}{% else %}{{ fail('no backends') }}{% endfor %}"
     template = {"dest": str(balancer.file), "inline": text.replace("DIRECTORY", service.directory)}
-    defaults = {"key": service.directory, "templates": [template], "command": SCRIPT.format("command"), "on_failure": None}
+    defaults = {
+        "key": service.directory,
+        "templates": [template],
+        "command": SCRIPT.format("command"),
+        "on_failure": None,
+    }
 
     service.write("first")
     balancer.configure(**defaults | settings).start()
@@ -111,7 +119,9 @@ def hold(balancer, step, change):
 def push_failing_follower(daemon, service):
     follower = {"api": service.api, "keys": [service.directory], "recursive": True, "isFailing": True}
     hook = {"name": "claimed", "state": "failing", "level": "problem", "follower": follower}
-    assert request(daemon.as_root(), "PUT", "/v2/local/status", {"source": "test", "ttl": 600, "hooks": [hook]})[0] < 300
+    assert (
+        request(daemon.as_root(), "PUT", "/v2/local/status", {"source": "test", "ttl": 600, "hooks": [hook]})[0] < 300
+    )
 
     def is_reported():
         hosts = json.loads(request(service.member.as_root(), "GET", "/v2/fleet")[1])["hosts"]
@@ -125,7 +135,11 @@ def push_failing_follower(daemon, service):
 def test_a_follower_confirms_only_after_its_last_step(fleet, worker, processes, api, kind):
     name = f"slow-{api}-{kind}"
     service = Service(fleet.members[1], api, name)
-    settings = {"plain": {}, "verify": {"verify": SCRIPT.format("verify")}, "keys": {"key": [service.directory, "/config/lb"]}}
+    settings = {
+        "plain": {},
+        "verify": {"verify": SCRIPT.format("verify")},
+        "keys": {"key": [service.directory, "/config/lb"]},
+    }
     service.write("", f"{service.directory}/b")
     balancer = start_balancer(processes, worker, service, **settings[kind])
 

@@ -49,9 +49,9 @@ fn has_returned(
     let is_rebooting =
         absence.cause == Cause::Reboot && (evidence.observed.holds_reboot_lock)(host);
     let is_catching_up = !record.is_silent
-        && state
-            .hooks_of(host)
-            .any(|(_, participant)| participant.priority == Priority::CatchingUp);
+        && state.hooks_of(host).any(|(_, participant)| {
+            participant.priority == Priority::CatchingUp && !participant.is_stopped
+        });
     if !record.drains.is_empty() || is_rebooting || is_catching_up {
         return false;
     }

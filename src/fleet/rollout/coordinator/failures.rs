@@ -1,7 +1,7 @@
 //! Decides whether a failure is the change's fault, which halts the rollout, or the host's, which sets the host aside.
 
 use super::observations::Evidence;
-use super::redundancy::group_by_service;
+use super::redundancy::{Member, group_by_service};
 use super::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
@@ -168,7 +168,7 @@ pub(super) fn count_failing_peers(
             peer.instance.is_unproven && state.participant(peer.host, group).is_none();
         let is_touched = state
             .hooks_of(peer.host)
-            .any(|(_, participant)| may_have_harmed(participant, peer.key));
+            .any(|(_, participant)| may_have_harmed(participant, peer));
         if is_absent || is_unproven_stranger || is_touched {
             continue;
         }
@@ -187,8 +187,8 @@ pub(super) fn count_failing_peers(
 }
 
 /// Returns whether a hook has changed an instance that was working until then.
-fn may_have_harmed(participant: &Participant, key: &str) -> bool {
-    let has_key = |keys: &[String]| keys.iter().any(|other| other == key);
+fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
+    let has_key = |keys: &[String]| keys.iter().any(|other| other == peer.key);
     let is_in_turn = participant
         .state
         .turn()
@@ -201,7 +201,12 @@ fn may_have_harmed(participant: &Participant, key: &str) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    is_in_turn || is_observed || has_failed_turn
+    // An instance that was down before its turn is evidence only while that same failure lasts.
+    let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
+        && participant.hook.affects(peer.key, peer.instance)
+        && peer.instance.failing_since > Some(participant.began_at);
+
+    is_in_turn || is_observed || has_failed_turn || has_failed_anew
 }
 
 fn assign_blame(

@@ -68,6 +68,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             learn_from_keys(state, evidence, host);
         }
         observe_silence(state, evidence, host);
+        observe_hooks(state, &before, evidence, host);
 
         for (key, instance) in before.instances_of(host) {
             let updated = observe_instance(state, evidence, timers, (host, key), instance);
@@ -95,7 +96,8 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
             } else if report.is_silent() && state.is_migrating {
                 // The host died before the coordinator existed. Assume redundancy, because a needless wait is the lesser harm.
                 let instance = ServiceInstance {
-                    redundancy: Redundancy::Redundant,
+                    health: Health::Silent,
+                    redundancy: Redundancy::Assumed,
                     ..ServiceInstance::default()
                 };
                 remember(state, host, &service.key, instance);
@@ -158,6 +160,23 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
     if is_silent {
         state.update_host(host, |record| record.reboot = None);
         state.update_hooks(host, None, Participant::suspend_request);
+    }
+}
+
+/// Records which hooks of a host are not running, and takes those out of the queue until they ask again.
+fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidence<'_>, host: &str) {
+    let report = evidence.observed.hosts.get(host);
+
+    for (group, known) in before.hooks_of(host) {
+        let is_stopped = report.is_some_and(|report| report.stopped_hooks.contains(&group.hook));
+        if is_stopped != known.is_stopped
+            && let Some(participant) = state.participant_mut(host, group)
+        {
+            participant.is_stopped = is_stopped;
+            if is_stopped {
+                participant.suspend_request();
+            }
+        }
     }
 }
 

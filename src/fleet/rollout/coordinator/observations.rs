@@ -41,6 +41,8 @@ pub(crate) struct ObservedHost {
     pub(crate) age: Duration,
     /// The announcers, one for each key.
     pub(crate) services: Vec<ObservedService>,
+    /// The names of the hooks whose process is not running.
+    pub(crate) stopped_hooks: Vec<String>,
 }
 
 /// An announcer in a report.

@@ -49,7 +49,9 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            if !instance.health.is_announced() && !has_other_turn {
+            // Keep the record of a takeover, because the host would otherwise wait for its role to return.
+            if instance.health.is_remembered() && !instance.health.is_announced() && !has_other_turn
+            {
                 instance.health = Health::Released;
             }
         }

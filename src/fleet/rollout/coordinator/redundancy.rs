@@ -50,35 +50,48 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     let before = state.clone();
 
     for members in group_by_service(&before).into_values() {
-        let is_redundant = is_redundant(&before, &members);
+        let is_redundant = is_redundant(&members);
+
+        let overlaps = |member: &Member<'_>| {
+            can_be_redundant(member)
+                && member.instance.health.is_passing()
+                && has_peer(member, &members, Health::is_passing)
+        };
+        // A check that passed before an instance appeared does not show that the two serve together.
+        let has_newcomer = members.iter().any(|member| {
+            let is_new = matches!(
+                member.instance.redundancy,
+                Redundancy::Alone | Redundancy::Assumed
+            );
+            is_new && !member.instance.is_unproven && overlaps(member)
+        });
 
         for member in &members {
-            let has_announced_peer = members.iter().any(|peer| {
-                let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
-                peer.host != member.host && peer.instance.health.is_announced() && may_count
-            });
-
-            let mut health = member.instance.health;
-            let redundancy = if is_redundant && can_be_redundant(member) {
+            let mut instance = member.instance.clone();
+            instance.redundancy = if is_redundant && can_be_redundant(member) {
                 Redundancy::Redundant
-            } else if has_announced_peer && health.is_announced() && can_be_redundant(member) {
-                rate_overlap(evidence, timers, member)
+            } else if overlaps(member) {
+                rate_overlap(evidence, timers, member, has_newcomer)
+            } else if instance.redundancy == Redundancy::Assumed
+                && instance.health == Health::Silent
+            {
+                Redundancy::Assumed
             } else {
                 Redundancy::Alone
             };
-            if redundancy == Redundancy::Alone
-                && has_announced_peer
+
+            if instance.redundancy == Redundancy::Alone
+                && has_peer(member, &members, Health::is_announced)
                 && has_handed_over(&before, member)
             {
-                health = Health::TakenOver;
+                instance.health = Health::TakenOver;
+            }
+            // Once the earlier peers are gone, the next instance that appears is a successor.
+            if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
+                instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
 
-            if redundancy != member.instance.redundancy || health != member.instance.health {
-                let instance = ServiceInstance {
-                    health,
-                    redundancy,
-                    ..member.instance.clone()
-                };
+            if instance != *member.instance {
                 state.update_host(member.host, |record| {
                     record.instances.insert(member.key.to_owned(), instance);
                 });
@@ -89,33 +102,58 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 
 /// Records, for each announced instance that a turn or a drain takes out, whether another host is announced too.
 pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
+    let before = state.clone();
     state.update_host(host, |record| {
-        let own_keys: Vec<String> = record.instances.keys().cloned().collect();
-
         for (key, instance) in &mut record.instances {
-            if let Some(service) = ServicePattern::of(key, host)
-                && instance.health.is_announced()
-            {
-                let is_peer =
-                    |other: &String| service.has_instance(other) && !own_keys.contains(other);
-                instance.had_peer = evidence.listing(service.directory).keys().any(is_peer);
+            if instance.health.is_announced() {
+                // It may be a former primary if its check fails already, or if the other key has only just appeared.
+                let may_be_demoted = !instance.health.is_passing()
+                    || instance.has_check && instance.redundancy == Redundancy::Alone;
+                instance.had_peer =
+                    !may_be_demoted && has_foreign_key(&before, evidence, host, key);
             }
         }
     });
+}
+
+/// Returns whether another host announces the service of a key. The key that a dead primary has left does not count.
+fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key: &str) -> bool {
+    let Some(service) = ServicePattern::of(key, host) else {
+        return false;
+    };
+
+    let is_live = |other: &String| {
+        state.hosts.iter().all(|(owner, record)| {
+            record
+                .instances
+                .get(other)
+                .is_none_or(|instance| owner != host && instance.health.is_passing())
+        })
+    };
+    evidence
+        .listing(service.directory)
+        .keys()
+        .any(|other| service.has_instance(other) && is_live(other))
+}
+
+/// Returns whether another host has an instance with such a health.
+fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
+    members.iter().any(|peer| {
+        let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
+        peer.host != member.host && may_count && is_wanted(peer.instance.health)
+    })
 }
 
 fn can_be_redundant(member: &Member<'_>) -> bool {
     member.instance.health.is_remembered() && member.instance.declared_redundant != Some(false)
 }
 
-fn is_redundant(state: &FleetState, members: &[Member<'_>]) -> bool {
+fn is_redundant(members: &[Member<'_>]) -> bool {
     let candidates = members.iter().filter(|member| can_be_redundant(member));
 
-    let is_assumed = candidates.clone().any(|member| {
-        let died_before_migration =
-            state.is_migrating && member.instance.redundancy == Redundancy::Redundant;
-        member.instance.declared_redundant == Some(true) || died_before_migration
-    });
+    let is_declared = candidates
+        .clone()
+        .any(|member| member.instance.declared_redundant == Some(true));
 
     let mut proven = candidates.filter(|member| {
         matches!(
@@ -126,16 +164,23 @@ fn is_redundant(state: &FleetState, members: &[Member<'_>]) -> bool {
     let is_proven_on_two_hosts = proven
         .next()
         .is_some_and(|first| proven.any(|other| other.host != first.host));
-    is_assumed || is_proven_on_two_hosts
+    is_declared || is_proven_on_two_hosts
 }
 
 /// Returns whether an instance has passed a check, or renewed its key, since another one was announced beside it.
-fn rate_overlap(evidence: &Evidence<'_>, timers: &mut Timers, member: &Member<'_>) -> Redundancy {
-    if member.instance.redundancy == Redundancy::Checked {
+fn rate_overlap(
+    evidence: &Evidence<'_>,
+    timers: &mut Timers,
+    member: &Member<'_>,
+    has_newcomer: bool,
+) -> Redundancy {
+    let timer = Timer::Overlapping(member.host.to_owned(), member.key.to_owned());
+    if has_newcomer {
+        timers.stop(&timer);
+    } else if member.instance.redundancy == Redundancy::Checked {
         return Redundancy::Checked;
     }
 
-    let timer = Timer::Overlapping(member.host.to_owned(), member.key.to_owned());
     let report = evidence.observed.hosts.get(member.host);
     let announcer = report.and_then(|report| report.service(member.key));
     let check_period = announcer
@@ -146,8 +191,7 @@ fn rate_overlap(evidence: &Evidence<'_>, timers: &mut Timers, member: &Member<'_
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
-    let has_passed_check =
-        member.instance.health.is_passing() && reported_overlap >= check_period + REPORT_DELAY;
+    let has_passed_check = reported_overlap >= check_period + REPORT_DELAY;
     let was_renewed = evidence
         .find_deadline(member.key)
         .is_some_and(|deadline| timers.was_renewed(timer, deadline));
@@ -175,7 +219,11 @@ fn has_handed_over(state: &FleetState, member: &Member<'_>) -> bool {
         .get(member.host)
         .is_some_and(|record| record.absence.is_some());
     let is_in_rollout = state.hooks_of(member.host).any(|(_, participant)| {
-        participant.has_turn() || participant.is_broken() || participant.watch.is_some()
+        let is_observed = participant
+            .watch
+            .as_ref()
+            .is_some_and(|watch| watch.was_working(member.key));
+        participant.has_turn() || participant.is_broken() || is_observed
     });
     let owes_return = instance.had_peer && can_be_redundant(member) && (is_absent || is_in_rollout);
     !owes_return

@@ -282,6 +282,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     // Judge an interrupted change, and a retry of the same values, by the health from before its first attempt.
     let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
         || participant.has_failed_with(view);
+    let is_edit = participant.is_edit(view);
     let turn = if participant
         .request
         .as_ref()
@@ -289,13 +290,17 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     {
         None
     } else if participant.has_turn() && continues_turn {
-        participant.state.turn().cloned()
+        participant.state.turn().map(|turn| Turn {
+            is_edit,
+            ..turn.clone()
+        })
     } else {
         note_peers(state, evidence, host);
         let affected = state.affected_instances(host, &participant.hook);
         Some(Turn {
             revision: state.next_revision(),
             holder: step.daemon,
+            is_edit,
             availability: state.availability(host, &participant.hook),
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
@@ -305,6 +310,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     };
 
     participant.begin(view, turn);
+    participant.began_at = evidence.observed.unix_time;
     // Make every grant a change, so that it outdates all earlier requests of the host.
     participant.revision = state.next_revision();
 
@@ -342,7 +348,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
 
     // Only a host whose services are all up shows that the change works.
     if has_changed && availability == Availability::Up {
-        rollout.widen(view, before.is_edit(view));
+        rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {
             rollout.remember_proven_files(view);
         }

@@ -63,6 +63,10 @@ impl Timers {
         *self.read(timer).deadline.get_or_insert(deadline) != deadline
     }
 
+    pub(super) fn stop(&mut self, timer: &Timer) {
+        self.running.remove(timer);
+    }
+
     /// Stops the timers whose conditions no longer hold.
     pub(super) fn stop_unused(&mut self) {
         self.running

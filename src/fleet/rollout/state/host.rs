@@ -118,6 +118,8 @@ pub(crate) enum Health {
 pub(crate) enum Redundancy {
     #[default]
     Alone,
+    /// Its host has been silent since before the cluster version was raised, so that there is no evidence.
+    Assumed,
     /// Another instance is announced too. One of the two may be a former primary that has not noticed its demotion.
     Overlapping,
     /// It has passed a check, or renewed its key, during the present overlap.

@@ -38,12 +38,16 @@ pub(crate) struct Participant {
     pub(crate) passed_file: Option<String>,
     /// The index of the last version that it reported as applied.
     pub(crate) applied_index: Option<u64>,
+    /// The time at which it last began a change, in seconds since 1970.
+    pub(crate) began_at: u64,
     /// The observation of its services since its last turn.
     pub(crate) watch: Option<Watch>,
     /// The last probe that the hook has confirmed.
     pub(crate) confirmed: u64,
     /// The version of the keys that root has allowed it to apply, whatever that takes down.
     pub(crate) overridden: Option<View>,
+    /// Whether its host reports that the hook's process is not running.
+    pub(crate) is_stopped: bool,
 }
 
 /// The description of a hook, from its last step.
@@ -114,6 +118,8 @@ pub(crate) struct Turn {
     pub(crate) availability: Availability,
     /// The keys of the affected instances that were working before the turn.
     pub(crate) working: Vec<String>,
+    /// Whether the change brings in a local edit. The hook may have read a further edit by the time it reports.
+    pub(crate) is_edit: bool,
 }
 
 /// The combined health of the instances that a hook affects on one host.
@@ -210,6 +216,19 @@ impl HookSettings {
         names
             .iter()
             .any(|name| matches_service_name(name, key, instance.unit.as_deref()))
+    }
+}
+
+impl Watch {
+    /// Returns whether an instance is under observation because it worked before or after the change.
+    pub(crate) fn was_working(&self, instance: &str) -> bool {
+        match self {
+            Self::Observing { keys } | Self::Lost { keys, .. } => {
+                keys.iter().any(|key| key == instance)
+            }
+            Self::Down { key, was_working } => *was_working && key == instance,
+            Self::Returning => false,
+        }
     }
 }
 

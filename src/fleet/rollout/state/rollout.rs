@@ -106,7 +106,11 @@ impl Rollout {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
         };
-        passed.has_values_of(view) && (*is_edit || !participant.is_edit(view))
+
+        // After `host forget`, nothing shows whether the hook was edited.
+        let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
+        let may_be_edit = is_unknown || participant.is_edit(view);
+        passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
     /// Transitions from `Idle` to `Canary`, because a host begins a change.

@@ -1,8 +1,10 @@
 //! The rules that depend on observed health, from cluster version 6 on.
 
+use std::time::Duration;
+
 use super::site::*;
 use crate::fleet::rollout::coordinator::AnnouncerState::{
-    Announced, Disconnected, Down, Settling, ShutDown, Stopped,
+    Announced, Disconnected, Down, Settling, ShutDown, Stopped, Suspect,
 };
 use crate::fleet::rollout::coordinator::Coordinator;
 use crate::fleet::rollout::state::FollowerName;
@@ -278,4 +280,137 @@ fn an_idle_fleet_changes_no_record_also_with_a_broken_host() {
     site.pass("a", 1);
     assert_eq!(site.revision(), revision);
     assert!(!site.coordinator.is_busy(site.table.state()));
+}
+
+#[test]
+fn a_turn_whose_hook_is_not_running_is_a_stuck_wait() {
+    let mut site = backends("a b c");
+    assert_eq!(site.ask("a", 2), "ok");
+    site.ask("b", 2);
+    assert!(!site.blocker.is_stuck);
+
+    site.reports.get_mut("a").expect("a report").stopped_hooks = vec!["app".to_owned()];
+    assert_eq!(
+        site.ask("b", 2),
+        "a has the turn; its hook app is not running"
+    );
+    assert!(site.blocker.is_stuck);
+}
+
+#[test]
+fn two_interrupted_hosts_do_not_wait_for_each_other() {
+    let mut site = backends("a b");
+    site.recover(10, 10);
+
+    let unfinished = || ask(view(10, "2"), Condition::Unfinished);
+    assert_ne!(site.send("a", unfinished()), "ok");
+    site.send("b", unfinished());
+    let verdicts = [site.send("a", unfinished()), site.send("b", unfinished())];
+    assert_eq!(
+        verdicts.iter().filter(|verdict| *verdict == "ok").count(),
+        1,
+        "{verdicts:?}"
+    );
+}
+
+#[test]
+fn a_primary_that_moves_twice_before_its_keys_expire_is_not_redundant() {
+    let mut site = Site::new(6, "a b c");
+    site.report("a", Announced);
+
+    for (dead, successor) in [("a", "b"), ("b", "c")] {
+        site.reports.get_mut(dead).expect("a report").age = Duration::from_secs(9);
+        site.report(successor, Announced);
+        site.wait(4);
+    }
+    assert!(
+        site.overview()
+            .instances
+            .iter()
+            .all(|instance| !instance.is_redundant)
+    );
+}
+
+#[test]
+fn a_primary_that_was_dead_at_the_raise_may_come_back_as_a_replica() {
+    let mut site = Site::new(5, "a b");
+    site.report("b", Announced);
+    site.switch_off("b");
+    site.report("a", Announced);
+    site.raise_version();
+    site.wait(20);
+    assert_eq!(site.ask("a", 2), B_IS_SILENT);
+
+    site.report("b", Down);
+    assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_release_keeps_the_record_of_a_takeover() {
+    let mut site = Site::new(6, "a b");
+    site.report("a", Announced);
+    assert_eq!(site.ask("a", 2), "ok");
+    site.report("a", Down);
+    site.report("b", Announced);
+
+    site.release("a", site.revision());
+    site.wait(1);
+    assert_eq!(site.table.state().own("a").taken_over, ["services/web/a"]);
+}
+
+#[test]
+fn an_edit_that_arrives_during_a_turn_is_still_untried() {
+    let mut site = Site::new(6, "a/wide b/wide c/wide");
+    assert_eq!(site.ask("a/wide", 2), "ok");
+    site.file("edited").pass("a/wide", 2);
+
+    assert_eq!(site.ask("b/wide", 2), "ok");
+    assert_eq!(
+        site.ask("c/wide", 2),
+        "b has the turn, and no host has passed this change yet"
+    );
+}
+
+#[test]
+fn a_former_primary_that_still_has_its_key_at_its_turn_owes_no_return() {
+    let mut site = Site::new(6, "a b");
+    site.report("a", Announced);
+    site.report("a", Suspect);
+    site.report("b", Announced);
+    site.update("a", 2);
+
+    site.report("a", Down);
+    site.wait(40);
+    assert_eq!(site.ask("b", 2), "ok");
+}
+
+#[test]
+fn a_repair_does_not_wait_for_a_resumed_host_that_has_the_last_instance() {
+    let mut site = backends("a b");
+    site.drain("a", Cause::Operator, true);
+    site.drain("a", Cause::Operator, false);
+    site.report("a", Announced);
+    site.report("b", Down);
+
+    // A second service keeps b from counting as down.
+    site.announce("b", "metrics");
+    assert_eq!(site.ask("a", 2), B_IS_DOWN);
+    assert_eq!(site.ask("b", 2), "ok");
+}
+
+#[test]
+fn a_down_host_that_returns_and_fails_again_with_the_change_does_not_excuse_it() {
+    let mut site = Site::new(6, "a/wide b/wide");
+    site.report("a", Announced);
+    site.report("b", Announced);
+    site.wait(10);
+    assert_eq!(site.ask("a/wide", 2), "ok");
+
+    site.report("b", Down);
+    assert_eq!(site.ask("b/wide", 2), "ok");
+    site.report("b", Announced);
+    site.report("b", Down);
+
+    site.report_failure("a/wide", 2, Phase::RolledBack);
+    assert!(site.is_halted());
 }

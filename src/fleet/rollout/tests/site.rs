@@ -141,6 +141,7 @@ impl Site {
             ObservedHost {
                 age: Duration::ZERO,
                 services: vec![service],
+                stopped_hooks: Vec::new(),
             },
         );
         self.wait(1);

@@ -59,9 +59,19 @@ impl Queue<'_> {
             Some(_) | None => None,
         };
 
+        let reason = match blocker
+            .host()
+            .and_then(|awaited| self.find_stopped_turn(awaited))
+        {
+            Some(stopped) if is_stuck => {
+                format!("{blocker}; its hook {} is not running", stopped.hook)
+            }
+            Some(_) | None => blocker.to_string(),
+        };
+
         ListedBlocker {
             kind: blocker.kind().to_owned(),
-            reason: blocker.to_string(),
+            reason,
             is_stuck,
             command,
             consequence: describe_consequence(blocker),
@@ -103,6 +113,15 @@ impl Queue<'_> {
         }
     }
 
+    /// Returns a rollout in which a host holds a turn although its hook is not running.
+    fn find_stopped_turn<'s>(&'s self, host: &'s str) -> Option<&'s Group> {
+        let (group, _) = self
+            .state
+            .hooks_of(host)
+            .find(|(_, participant)| participant.is_stopped && participant.has_turn())?;
+        Some(group)
+    }
+
     /// Returns whether a host is in a turn or a reboot, or is about to begin one that may repair it.
     fn is_progressing(&self, host: &str) -> bool {
         let is_silent = self.state.is_silent(host);
@@ -114,7 +133,9 @@ impl Queue<'_> {
                     DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot) => true,
                     DisruptionKind::RunningTurn
                     | DisruptionKind::PausedTurn
-                    | DisruptionKind::Returning(Cause::Operator) => !is_silent,
+                    | DisruptionKind::Returning(Cause::Operator) => {
+                        !is_silent && self.find_stopped_turn(host).is_none()
+                    }
                     DisruptionKind::Broken | DisruptionKind::Drained => false,
                 });
 

@@ -247,7 +247,10 @@ impl<'a> Queue<'a> {
             }
         };
         let can_ask = |host: &str, other: &Participant| {
-            !other.has_turn() && !self.state.is_drained(host) && !self.state.is_silent(host)
+            !other.has_turn()
+                && !other.is_stopped
+                && !self.state.is_drained(host)
+                && !self.state.is_silent(host)
         };
 
         let (host, _) = rollout

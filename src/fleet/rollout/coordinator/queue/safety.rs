@@ -90,8 +90,13 @@ impl<'a> Safety<'a> {
             return Some(to_blocker(running));
         }
 
+        let counted: Vec<Disruption<'a>> = others
+            .iter()
+            .filter(|other| !self.awaits_repair(other, planned))
+            .copied()
+            .collect();
         let blocker =
-            check_turns(waiter, &others).or_else(|| self.check_capacity(waiter, &own, &others));
+            check_turns(waiter, &counted).or_else(|| self.check_capacity(waiter, &own, &counted));
         if blocker.is_some() || waiter.is_overridden {
             return blocker;
         }
@@ -100,6 +105,30 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_instances(planned, &others))
             .or_else(|| self.check_followers(planned))
             .or_else(|| self.check_redundancy(waiter))
+    }
+
+    /// Returns whether a disruption cannot end before a planned turn has repaired a service, because its host has the last
+    /// healthy instance and needs a turn too. If it counted towards `at-once`, the two hosts would wait for each other.
+    fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
+        let needs_turn = || {
+            self.state
+                .hooks_of(other.host)
+                .any(|(_, participant)| participant.request.is_some())
+        };
+        if planned.hook.is_none() || other.is_running() || !needs_turn() {
+            return false;
+        }
+
+        self.state
+            .instances_of(planned.host)
+            .filter(|(key, instance)| {
+                instance.health == Health::Failed && planned.affects(key, instance)
+            })
+            .filter_map(|(key, _)| ServicePattern::of(key, planned.host))
+            .any(|service| {
+                self.list_peers(planned, service)
+                    .all(|peer| peer.host == other.host || !peer.instance.health.is_passing())
+            })
     }
 
     /// Returns a host whose reboot, return or other hook uses up the waiter's `at-once`.
@@ -259,7 +288,7 @@ impl<'a> Safety<'a> {
                     (
                         peer,
                         others.iter().rfind(|other| {
-                            takes_out(other, &peer, planned)
+                            self.takes_out(other, &peer, planned)
                                 || other.host == peer.host && other.is_return()
                         }),
                     )
@@ -347,7 +376,9 @@ impl<'a> Safety<'a> {
             peer.instance.health == Health::Healthy
                 && peer.instance.declared_redundant != Some(false)
                 && !self.state.is_drained(peer.host)
-                && !others.iter().any(|other| takes_out(other, &peer, planned))
+                && !others
+                    .iter()
+                    .any(|other| self.takes_out(other, &peer, planned))
         };
 
         // Accept a key that no known host owns, because another program may announce instances too.
@@ -369,6 +400,37 @@ impl<'a> Safety<'a> {
             .entry(service.directory)
             .or_insert_with(|| (self.list_announced)(service.directory));
         announced.iter().find(is_substitute).cloned()
+    }
+
+    /// Returns whether a disruption keeps a peer from standing in, even while the peer is announced.
+    fn takes_out(
+        &self,
+        disruption: &Disruption<'a>,
+        peer: &Member<'a>,
+        planned: &Disruption<'a>,
+    ) -> bool {
+        if disruption.host != peer.host || disruption.is_return() {
+            return false;
+        }
+
+        // A hook that waits for a turn runs no command. Let it stand in for a host that must be repaired too, because otherwise
+        // neither could begin.
+        let is_waiting = disruption
+            .hook
+            .is_some_and(|hook| hook.participant.request.is_some())
+            && !disruption.is_running();
+        let is_unfinished = planned
+            .hook
+            .is_some_and(|hook| hook.participant.has_turn() || hook.participant.is_broken());
+        if is_waiting && (is_unfinished || self.awaits_repair(disruption, planned)) {
+            return false;
+        }
+
+        // Judge a host with a failed hook by its announcements, unless that hook is known to concern this service.
+        let is_related =
+            disruption.is_in_rollout_of(planned) || disruption.named_services().is_some();
+        (disruption.kind != DisruptionKind::Broken || is_related)
+            && disruption.affects(peer.key, peer.instance)
     }
 
     /// Lists the instances of a service on other hosts, as far as they may delay this disruption.
@@ -427,18 +489,6 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
     Some(Blocker::Canary {
         host: canary.host.to_owned(),
     })
-}
-
-/// Returns whether a disruption keeps a peer from standing in, even while the peer is announced.
-fn takes_out<'a>(disruption: &Disruption<'a>, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
-    if disruption.host != peer.host || disruption.is_return() {
-        return false;
-    }
-
-    // Judge a host with a failed hook by its announcements, unless that hook is known to concern this service.
-    let is_related = disruption.is_in_rollout_of(planned) || disruption.named_services().is_some();
-    (disruption.kind != DisruptionKind::Broken || is_related)
-        && disruption.affects(peer.key, peer.instance)
 }
 
 fn to_blocker(disruption: &Disruption<'_>) -> Blocker {

@@ -1,18 +1,26 @@
-//! A seeded simulation of one rollout at cluster version 4: the real machines and records, with simulated hosts, disks, network and clock.
+//! A seeded simulation of one rollout at each cluster version: the real machines and records, with simulated hosts, disks, network and clock.
 //!
 //! A run begins with faults and overlapping changes. Then, without new faults, a good value must reach all running hosts, and
 //! bad values must stop at the first. `OXETCD_SEED=N` runs one seed and prints its events.
+//!
+//! Its hosts announce nothing, and crash at every step. `fleet` adds the queue of cluster version 5, and `health` adds the
+//! services and the balancer on which cluster version 6 decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use self::replica::Replica;
 use super::*;
+use crate::fleet::rollout::coordinator::Coordinator;
 
 mod fleet;
+mod health;
 mod process;
 #[path = "../../../../../tests/simulation/random.rs"]
 #[allow(dead_code, unreachable_pub)]
 mod random;
+mod replica;
+mod requests;
 use random::Random;
 
 const SEEDS: u64 = 1000;
@@ -51,6 +59,8 @@ enum Event {
     Notify(usize),
     Boot(usize),
     Fault,
+    /// The leader decides on its timer, and the members serve the watches.
+    Tick,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +84,8 @@ struct Host {
     is_down: bool,
     /// Whether it began without files, and has not finished a change yet.
     is_new: bool,
+    /// Whether it has not passed since it failed with a value that has worked before. Cluster version 6 lets another host try.
+    is_faulty: bool,
     is_lost: bool,
     machine: Option<Machine>,
     /// The number of its current action; results of others are void.
@@ -97,14 +109,17 @@ struct World {
     quorum_at: u64,
     /// The values of the key, each with its index.
     history: Vec<(u64, Value)>,
-    records: Records,
-    backup: Option<Records>,
+    records: Replica,
+    backup: Option<Replica>,
+    coordinator: Coordinator,
     /// Whether a restore has lost a registration or has changed who is released, so that the limit need not hold.
     is_unbounded: bool,
     hosts: Vec<Host>,
     at_once: usize,
     /// The position in the history that the cluster knows to have broken a host.
     halted: Option<usize>,
+    /// The values that have passed on some host.
+    proven: BTreeSet<Value>,
     /// The hosts that have begun to apply each value, and how often.
     attempts: BTreeMap<(Value, usize), u32>,
     /// The kinds of things that have happened.
@@ -116,7 +131,7 @@ fn name(host: usize) -> String {
 }
 
 impl World {
-    fn new(seed: u64, bug: Option<Bug>) -> Self {
+    fn new(version: u8, seed: u64, bug: Option<Bug>) -> Self {
         let mut random = Random::new(seed);
         let at_once = if random.permille(700) { 1 } else { 2 };
         let rolls_back = random.permille(750);
@@ -143,11 +158,13 @@ impl World {
             has_faults: false,
             quorum_at: 0,
             history: vec![(1, 0)],
-            records: Records::default(),
+            records: Replica::new(version),
+            coordinator: Coordinator::default(),
             backup: None,
             is_unbounded: false,
             at_once: at_once as usize,
             halted: None,
+            proven: BTreeSet::from([0]),
             attempts: BTreeMap::new(),
             coverage: BTreeSet::new(),
         }
@@ -162,6 +179,7 @@ impl World {
             };
             self.schedule(delay, Event::Boot(host));
         }
+        self.schedule(0, Event::Tick);
         self.run_for(500)?;
         self.has_faults = true;
         self.schedule(0, Event::Fault);
@@ -200,15 +218,17 @@ impl World {
         while self.now < deadline {
             self.run_for(500)?;
             if let Some(lost) = self.hosts.iter().position(|host| host.is_lost)
-                && self.record(lost).is_some_and(|own| own.turn.is_some())
+                && self.record(lost).is_some_and(|own| own.has_turn)
             {
                 self.release(lost);
             }
             let is_done = |(number, host): (usize, &Host)| {
-                let is_reported = self.record(number).is_some_and(|own| {
-                    own.phase == Phase::Applied && own.view.state == value.to_string()
-                });
-                host.is_lost || host.files == Some(value) && !host.is_down && is_reported
+                let is_reported = || {
+                    self.record(number).is_some_and(|own| {
+                        own.phase == Phase::Applied && own.state == value.to_string()
+                    })
+                };
+                host.is_lost || host.files == Some(value) && !host.is_down && is_reported()
             };
             if self.hosts.iter().enumerate().all(is_done) {
                 return Ok(());
@@ -236,6 +256,7 @@ impl World {
                 }
                 Event::Boot(host) => self.boot(host),
                 Event::Fault => self.inject_fault(),
+                Event::Tick => self.tick(),
             }
         }
         self.now = end;
@@ -262,8 +283,17 @@ impl World {
         happens
     }
 
-    fn record(&self, host: usize) -> Option<&Registration> {
-        self.records.rollouts.get(&group())?.hosts.get(&name(host))
+    fn record(&self, host: usize) -> Option<ListedHost> {
+        let rollout = self
+            .records
+            .view(&|_| Vec::new())
+            .overview()
+            .rollouts
+            .pop()?;
+        rollout
+            .hosts
+            .into_iter()
+            .find(|listed| listed.name == name(host))
     }
 
     fn write(&mut self, value: Value) {
@@ -284,7 +314,7 @@ impl World {
         if !self.has_faults {
             return;
         }
-        let (host, seen) = (self.random.index(self.hosts.len()), self.records.revision);
+        let (host, seen) = (self.random.index(self.hosts.len()), self.records.revision());
         match self.random.below(20) {
             // Few values, so that they come back.
             0..=9 => {
@@ -315,13 +345,15 @@ impl World {
         self.schedule(delay, Event::Fault);
     }
 
-    fn restore(&mut self, backup: Records) {
+    fn restore(&mut self, backup: Replica) {
         let list_released = |world: &Self| -> Vec<_> {
-            let records = (0..world.hosts.len()).map(|host| world.record(host));
-            records.map(|own| Some(own?.rank == Rank::Last)).collect()
+            (0..world.hosts.len())
+                .map(|host| world.records.is_released(&name(host), &group()))
+                .collect()
         };
         let before = list_released(self);
         self.records = backup;
+        self.coordinator = Coordinator::default();
         self.is_unbounded |= list_released(self) != before;
         self.coverage.insert(if self.is_unbounded {
             "restore of other hosts"
@@ -334,13 +366,13 @@ impl World {
         if let Some(&(index, _)) = self.history.last()
             && self.bug != Some(Bug::Trusting)
         {
-            self.records.recover(index, index);
+            self.records.recover(index);
         }
     }
 
     fn release(&mut self, host: usize) {
         self.coverage.insert("release");
-        let (group, host, seen) = (group(), name(host), self.records.revision);
+        let (group, host, seen) = (group(), name(host), self.records.revision());
         self.transmit(Change::Release { group, host, seen }, None);
     }
 
@@ -370,102 +402,30 @@ impl World {
         // The keys can be read a little later.
         self.schedule(50, Event::Notify(number));
     }
-
-    /// Sends a request, which may be late, lost or duplicated.
-    fn transmit(&mut self, change: Change, waiter: Option<(usize, u64)>) {
-        if self.happens(100, "duplicate") {
-            let delay = self.random.below(6000);
-            self.schedule(delay, Event::Deliver(change.clone(), None));
-        }
-        let limit = if self.happens(40, "late request") {
-            6000
-        } else {
-            20
-        };
-        let delay = self.random.below(limit);
-        if !self.happens(20, "lost request") {
-            self.schedule(delay, Event::Deliver(change, waiter));
-        }
-    }
-
-    fn deliver(&mut self, mut change: Change, waiter: Option<(usize, u64)>) -> Result<(), String> {
-        if self.now < self.quorum_at {
-            // An entry that is in a log can be committed by the next leader.
-            if self.happens(300, "lost quorum") {
-                self.schedule(self.quorum_at - self.now, Event::Deliver(change, None));
-            }
-            return Ok(());
-        }
-        let before = self.records.revision;
-        if let (Some(Bug::Unfenced), Change::Step { request, .. }) = (self.bug, &mut change) {
-            request.seen = before;
-        }
-        let was_changing = |host: &str| {
-            let rollout = self.records.rollouts.get(&group());
-            let own = rollout.and_then(|rollout| rollout.hosts.get(host));
-            own.is_some_and(|own| own.phase == Phase::Changing)
-        };
-        let ends_change = matches!(&change, Change::Step { host, .. } if was_changing(host));
-        let verdict = match self.records.apply(&change) {
-            // As the service, which learns no more from the log.
-            Ok(Verdict::Wait(_)) if self.records.revision != before => Verdict::Outdated,
-            Ok(verdict) => verdict,
-            Err(Refusal::Unknown) => return Ok(()),
-            Err(refusal) => return Err(refusal.to_string()),
-        };
-        if verdict == Verdict::Accepted {
-            self.check_halt(&change, ends_change)?;
-        }
-        if let Some((host, ticket)) = waiter.filter(|_| !self.happens(50, "lost response")) {
-            let revision = self.records.revision;
-            let finished = Finished::Send(Ok(Response::new(revision, verdict)));
-            self.schedule(5, Event::Continue(host, ticket, finished));
-        }
-        Ok(())
-    }
-
-    /// Fails if a host may begin the current value for the first time, although that has broken another.
-    fn check_halt(&mut self, accepted: &Change, ends_change: bool) -> Result<(), String> {
-        let Change::Step { host, request, .. } = accepted else {
-            self.halted = self
-                .halted
-                .filter(|_| !matches!(accepted, Change::Resume { .. }));
-            return Ok(());
-        };
-        let last = self.history.len() - 1;
-        let (index, value) = self.history[last];
-        let is_current = request.step.view().is_some_and(|view| view.index >= index);
-        let has_tried = self
-            .attempts
-            .keys()
-            .any(|(old, one)| *old == value && name(*one) == *host);
-        match request.step {
-            RolloutStep::Applied { .. } if has_tried => self.halted = None,
-            RolloutStep::Failed { .. } if is_current && ends_change => self.halted = Some(last),
-            // A host that a crash has interrupted, and that cannot roll back, finishes its change.
-            RolloutStep::Ask {
-                is_retry: false, ..
-            } if is_current && self.halted == Some(last) && !has_tried => {
-                return Err(format!("{host} may begin the halted value {value}"));
-            }
-            RolloutStep::Applied { .. }
-            | RolloutStep::Failed { .. }
-            | RolloutStep::Ask { .. }
-            | RolloutStep::Unable { .. }
-            | RolloutStep::Leave => {}
-        }
-        Ok(())
-    }
 }
 
 #[test]
-fn no_more_than_at_once_hosts_are_down_and_a_good_change_reaches_all() {
+fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_4() {
+    run_seeds(4);
+}
+
+#[test]
+fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_5() {
+    run_seeds(5);
+}
+
+#[test]
+fn at_most_at_once_hosts_are_down_and_a_good_change_reaches_all_at_version_6() {
+    run_seeds(6);
+}
+
+fn run_seeds(version: u8) {
     let only = std::env::var("OXETCD_SEED")
         .ok()
         .map(|seed| seed.parse().expect("a number"));
     let mut coverage = BTreeSet::new();
     for seed in only.map_or(0..SEEDS, |seed| seed..seed + 1) {
-        let mut world = World::new(seed, None);
+        let mut world = World::new(version, seed, None);
         world.is_traced = only.is_some();
         if let Err(error) = world.run() {
             panic!("OXETCD_SEED={seed}, at {} ms: {error}", world.now);
@@ -475,25 +435,28 @@ fn no_more_than_at_once_hosts_are_down_and_a_good_change_reaches_all() {
     assert!(only.is_some() || coverage.len() == 22, "{coverage:?}");
 }
 
-fn find(bug: Bug) -> String {
-    let found = (0..SEEDS).find_map(|seed| {
-        let error = World::new(seed, Some(bug)).run().err();
-        error.filter(|error| error.starts_with("too many hosts"))
-    });
-    found.unwrap_or_default()
+fn assert_found(bug: Bug) {
+    for version in 4..=6 {
+        let mut errors =
+            (0..SEEDS).filter_map(|seed| World::new(version, seed, Some(bug)).run().err());
+        assert!(
+            errors.any(|error| error.starts_with("too many hosts")),
+            "cluster version {version}"
+        );
+    }
 }
 
 #[test]
 fn a_late_duplicate_that_ends_a_newer_turn_is_found() {
-    assert_ne!(find(Bug::Unfenced), "");
+    assert_found(Bug::Unfenced);
 }
 
 #[test]
 fn a_host_that_forgets_its_change_in_a_crash_is_found() {
-    assert_ne!(find(Bug::Forgetful), "");
+    assert_found(Bug::Forgetful);
 }
 
 #[test]
 fn a_turn_that_a_restore_loses_is_found() {
-    assert_ne!(find(Bug::Trusting), "");
+    assert_found(Bug::Trusting);
 }

@@ -68,10 +68,13 @@ impl World {
                 machine.applied(Outcome::Untouched("check".to_owned()), now);
             }
             Finished::Apply(value) if value % 10 == BREAKS || is_unlucky => {
+                host.is_faulty |= self.records.version() == 6 && self.proven.contains(&value);
                 machine.applied(Outcome::Failed("verify".to_owned()), now);
             }
             Finished::Apply(value) => {
                 (host.good, host.is_down) = (Some(value), false);
+                host.is_faulty = false;
+                self.proven.insert(value);
                 machine.applied(Outcome::Passed, now);
             }
             Finished::RollBack => {
@@ -88,6 +91,11 @@ impl World {
         if std::mem::take(&mut host.has_news) {
             host.position = self.history.len() - 1;
             let (index, value) = self.history[host.position];
+            let facts = HookFacts {
+                has_never_passed: host.good.is_none(),
+                ..HookFacts::default()
+            };
+            machine.describe(facts, now);
             machine.observe(Target {
                 // Other keys have changed too.
                 view: view(index + self.random.below(10), &value.to_string()),
@@ -114,7 +122,10 @@ impl World {
                         group,
                         host,
                         instance: None,
-                        origin: None,
+                        origin: Some(StepOrigin {
+                            trust: StepTrust::Open,
+                            ..StepOrigin::default()
+                        }),
                         request,
                     },
                     waiter,
@@ -141,10 +152,9 @@ impl World {
     /// Fails if too many hosts are changing or broken. Those that have never served, and those released, do not count.
     fn check_limit(&self) -> Result<(), String> {
         let counts = |number: &usize| {
-            let is_released = self
-                .record(*number)
-                .is_some_and(|own| own.rank == Rank::Last);
-            self.hosts[*number].is_down && !self.hosts[*number].is_new && !is_released
+            let is_released = self.records.is_released(&name(*number), &group()) == Some(true);
+            let host = &self.hosts[*number];
+            host.is_down && !host.is_new && !host.is_faulty && !is_released
         };
         let down: Vec<usize> = (0..self.hosts.len()).filter(counts).collect();
         if down.len() > self.at_once && !self.is_unbounded {

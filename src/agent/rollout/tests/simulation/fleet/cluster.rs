@@ -61,6 +61,7 @@ impl Fleet {
                 revision,
                 verdict,
                 news,
+                blocker: None,
             }));
             self.schedule(5, FleetEvent::Continue(number, action, response));
         }

@@ -1,0 +1,361 @@
+//! The random events of a run: changes, faults, and the commands of an operator.
+
+use super::super::replica::Replica;
+use super::announcers::Stop;
+use super::checks::Violation;
+use super::cluster::Sender;
+use super::config::{Effect, Version};
+use super::hosts::Reboot;
+use super::services::Process;
+use super::{Millis, Rules, SECOND, World};
+use crate::fleet::rollout::{Cause, Change, FleetRequest};
+
+/// The number of events in a run.
+const EVENTS_PER_RUN: usize = 9;
+
+/// A kind of event, with its name.
+type Event = (&'static str, fn(&mut World, &Victim));
+
+pub(super) const CHANGES: [Event; 3] = [
+    ("good value", |world, victim| {
+        world.write_new(victim.deployment, Effect::Good)
+    }),
+    ("bad value", World::write_mistake),
+    ("reboot", |world, victim| {
+        world.hosts[victim.host]
+            .reboot
+            .get_or_insert(Reboot::Queued {
+                preceded_since: None,
+            });
+    }),
+];
+
+pub(super) const DISTURBANCES: [Event; 24] = [
+    ("undo", World::undo),
+    ("edited hook", World::edit_randomly),
+    ("dead host", |world, victim| {
+        world.power_off(victim.host, victim.until)
+    }),
+    ("partition", |world, victim| {
+        world.hosts[victim.host].cut_off_until = victim.until
+    }),
+    ("killed hook", |world, victim| {
+        world.kill_hook(victim.hook, (victim.until - world.now) / 4)
+    }),
+    ("crashed service", |world, victim| {
+        world.crash_service(victim.instance)
+    }),
+    ("broken service", |world, victim| {
+        world.instances[victim.instance].broken_until = victim.until
+    }),
+    ("service that cannot restart", |world, victim| {
+        world.instances[victim.instance].cannot_restart_until = victim.until
+    }),
+    ("failing dependency", |world, victim| {
+        world.dependency_fails_until = victim.until
+    }),
+    ("failing balancer", |world, victim| {
+        world.balancer.broken_until = victim.until
+    }),
+    ("switchover", |world, _| world.move_primary()),
+    ("leader change", |world, _| {
+        world.interrupt_cluster(world.now + SECOND)
+    }),
+    ("quorum loss", |world, victim| {
+        world.interrupt_cluster(victim.until)
+    }),
+    ("restart of all members", |world, _| world.restart_members()),
+    ("restore", |world, _| world.restore()),
+    ("systemctl stop", World::stop_service),
+    ("host drain", |world, victim| {
+        world.command(world.to_drain(victim.host, Cause::Operator, Some("repair")))
+    }),
+    ("host drain --force", World::force_drain),
+    ("host resume", |world, _| world.resume_hosts()),
+    ("host forget", World::forget),
+    ("rollout resume", |world, victim| {
+        world.resume_rollout(victim.deployment)
+    }),
+    ("rollout release", World::release),
+    ("rollout override", World::override_wait),
+    ("rollout wait", |world, victim| {
+        world.command(Change::Probe(
+            world.deployments[victim.deployment].group.clone(),
+        ))
+    }),
+];
+
+/// The things that an event may act on.
+pub(super) struct Victim {
+    deployment: usize,
+    host: usize,
+    hook: usize,
+    instance: usize,
+    /// The end of the fault.
+    until: Millis,
+}
+
+#[derive(Clone)]
+pub(super) struct Backup {
+    time: Millis,
+    replica: Replica,
+    values: Vec<Version>,
+    deadlines: Vec<Option<Millis>>,
+}
+
+impl World {
+    pub(super) fn inject_events(&mut self) -> Result<(), Violation> {
+        // Use few kinds of disturbances in each run, so that they repeat and combine instead of stopping everything.
+        let kinds: Vec<Event> = (0..1 + self.random.below(6))
+            .map(|_| *self.random.pick(&DISTURBANCES))
+            .collect();
+        let raise_after = self.random.index(EVENTS_PER_RUN / 2);
+        self.has_faults = true;
+
+        for number in 0..EVENTS_PER_RUN {
+            if number == 0 || self.random.permille(200) {
+                self.back_up();
+            }
+
+            let is_change = self.random.permille(if number < 2 { 650 } else { 300 });
+            let (name, inject) = *self
+                .random
+                .pick(if is_change { &CHANGES } else { &kinds[..] });
+            let victim = self.draw_victim();
+            self.trace(format_args!(
+                "** {name}: h{}, hook {}, until {}",
+                victim.host,
+                victim.deployment,
+                victim.until / SECOND
+            ));
+            self.count(name);
+            inject(self, &victim);
+
+            let longest_pause = *self.random.pick(&[3, 10, 16, 40]) * SECOND;
+            let pause = 1 + self.random.below(longest_pause);
+            self.run_for(pause)?;
+            if number == raise_after && self.rules == Rules::Current {
+                self.raise_version();
+            }
+        }
+
+        self.has_faults = false;
+        Ok(())
+    }
+
+    pub(super) fn write_new(&mut self, deployment: usize, effect: Effect) {
+        let number = self.deployments[deployment].index;
+        self.write(deployment, Version { number, effect });
+    }
+
+    pub(super) fn write(&mut self, deployment: usize, value: Version) {
+        let written = &mut self.deployments[deployment];
+        written.history.push(written.config.value);
+        written.config.value = value;
+        written.index += 1;
+        self.notify_hooks(deployment, SECOND);
+    }
+
+    /// Changes a hook file on all hosts, one after the other.
+    pub(super) fn edit(&mut self, deployment: usize, effect: Effect) {
+        let file = &mut self.deployments[deployment].config.file;
+        *file = Version {
+            number: file.number + 1,
+            effect,
+        };
+        self.notify_hooks(deployment, 5 * SECOND);
+    }
+
+    pub(super) fn resume_hosts(&mut self) {
+        if let Some(host) =
+            (0..self.hosts.len()).find(|host| self.has_drain(*host, Cause::Operator))
+        {
+            self.command(self.to_drain(host, Cause::Operator, None));
+        }
+    }
+
+    pub(super) fn resume_rollout(&mut self, deployment: usize) {
+        self.command(Change::Resume {
+            group: self.deployments[deployment].group.clone(),
+            seen: self.cluster.replica.revision(),
+        });
+    }
+
+    fn draw_victim(&mut self) -> Victim {
+        let host = self.random.index(self.hosts.len());
+        let deployment = self.random.index(self.deployments.len());
+        let hook = self.hosts[host].hooks.start + deployment;
+        Victim {
+            deployment,
+            host,
+            hook,
+            instance: self.hooks[hook]
+                .instance
+                .unwrap_or(self.hosts[host].instances.start),
+            until: self.now + *self.random.pick(&[3, 12, 45, 45, 120]) * SECOND,
+        }
+    }
+
+    fn notify_hooks(&mut self, deployment: usize, longest_lag: Millis) {
+        self.trace(format_args!(
+            "hook {deployment} wants {:?}",
+            self.deployments[deployment].config
+        ));
+        self.judge.lift_halt(deployment);
+
+        for hook in self
+            .hooks
+            .iter_mut()
+            .filter(|hook| hook.deployment == deployment)
+        {
+            hook.reads_at
+                .get_or_insert(self.now + self.random.below(longest_lag));
+        }
+    }
+
+    fn write_mistake(&mut self, victim: &Victim) {
+        let effect = self.deployments[victim.deployment].draw_mistake(&mut self.random);
+        self.write_new(victim.deployment, effect);
+    }
+
+    fn undo(&mut self, victim: &Victim) {
+        if let Some(previous) = self.deployments[victim.deployment].history.last() {
+            self.write(victim.deployment, *previous);
+        }
+    }
+
+    fn edit_randomly(&mut self, victim: &Victim) {
+        let mistake = self.deployments[victim.deployment].draw_mistake(&mut self.random);
+        let effect = *self.random.pick(&[Effect::Good, mistake]);
+        self.edit(victim.deployment, effect);
+    }
+
+    /// Leaves the cluster without a leader. Afterwards, the hosts do not all reconnect at once.
+    fn interrupt_cluster(&mut self, until: Millis) {
+        self.cluster.elect_leader();
+        self.cluster.quorum_at = until;
+        for host in &mut self.hosts {
+            host.cut_off_until = host
+                .cut_off_until
+                .max(until + self.random.below(2 * SECOND));
+        }
+    }
+
+    fn restart_members(&mut self) {
+        self.interrupt_cluster(self.now + 4 * SECOND);
+        self.cluster.reports.clear();
+    }
+
+    fn back_up(&mut self) {
+        self.backup = Some(Backup {
+            time: self.now,
+            replica: self.cluster.replica.clone(),
+            values: self
+                .deployments
+                .iter()
+                .map(|deployment| deployment.config.value)
+                .collect(),
+            deadlines: self
+                .instances
+                .iter()
+                .map(|instance| instance.deadline)
+                .collect(),
+        });
+    }
+
+    fn restore(&mut self) {
+        let Some(mut backup) = self.backup.clone() else {
+            return;
+        };
+        self.restart_members();
+
+        let index = self
+            .deployments
+            .iter()
+            .map(|deployment| deployment.index)
+            .sum::<u64>()
+            + 10;
+        for (deployment, value) in backup.values.into_iter().enumerate() {
+            self.write(deployment, value);
+            self.deployments[deployment].index = index;
+        }
+        for (instance, deadline) in self.instances.iter_mut().zip(backup.deadlines) {
+            instance.deadline = deadline;
+        }
+        for hook in &mut self.hooks {
+            hook.reads_at = Some(self.now);
+        }
+
+        backup.replica.recover(index);
+        self.store(backup.replica);
+        self.note_lost_records(backup.time);
+    }
+
+    fn raise_version(&mut self) {
+        if self.cluster.replica.version() == 6 {
+            return;
+        }
+        self.trace(format_args!("** the cluster version is raised"));
+        if self.hooks.iter().any(|hook| hook.turn.is_some()) {
+            self.count("raise during a turn");
+        }
+
+        let mut replica = self.cluster.replica.clone();
+        replica.raise_version();
+        self.cluster.elect_leader();
+        self.store(replica);
+        self.note_lost_records(0);
+        self.back_up();
+    }
+
+    fn stop_service(&mut self, victim: &Victim) {
+        let instance = &mut self.instances[victim.instance];
+        instance.announcer.stop(Stop::Deliberate, self.now);
+        instance.process = Process::Stopped;
+        self.note_deliberate_stop(victim.instance);
+    }
+
+    fn force_drain(&mut self, victim: &Victim) {
+        let request = FleetRequest::ForcedDrain {
+            host: self.hosts[victim.host].name.clone(),
+            reason: "repair".to_owned(),
+            seen: self.cluster.replica.revision(),
+        };
+        self.send(request, Sender::Nobody);
+    }
+
+    fn override_wait(&mut self, victim: &Victim) {
+        let group = &self.deployments[victim.deployment].group;
+        let request = FleetRequest::Override {
+            host: self.hosts[victim.host].name.clone(),
+            group: self.random.permille(500).then(|| group.clone()),
+        };
+        self.send(request, Sender::Nobody);
+    }
+
+    fn forget(&mut self, victim: &Victim) {
+        self.command(Change::Forget(self.name_silent_host(victim)));
+    }
+
+    fn release(&mut self, victim: &Victim) {
+        let host = self.name_silent_host(victim);
+        let seen = self.cluster.replica.revision();
+
+        if self.random.permille(500) {
+            self.command(Change::ReleaseHost { host, seen });
+        } else {
+            let group = self.deployments[victim.deployment].group.clone();
+            self.command(Change::Release { group, host, seen });
+        }
+    }
+
+    /// Returns the name of a silent host or, against the manual's advice, of the victim.
+    fn name_silent_host(&self, victim: &Victim) -> String {
+        let silent = (0..self.hosts.len()).find(|host| !self.is_connected(*host));
+        self.hosts[silent.unwrap_or(victim.host)].name.clone()
+    }
+
+    fn command(&mut self, change: Change) {
+        self.send_change(change, Sender::Nobody);
+    }
+}

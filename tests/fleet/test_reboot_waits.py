@@ -120,9 +120,9 @@ def test_the_last_instance_reboots_only_after_the_advised_command(machines, api)
         serve(worker, "--api", api)
     n1.host.ctl("host", "drain", "w2")
     rebooting = w1.start("reboot")
-    rebooting.says("run: etcdctl ")
+    rebooting.says("run etcdctl ")
     assert "w2 is drained" in rebooting.log() and is_untouched(w1)
-    n1.host.ctl(*shlex.split(rebooting.log().rpartition("run: etcdctl ")[2]))
+    n1.host.ctl(*shlex.split(rebooting.log().rpartition("run etcdctl ")[2]))
     assert (rebooting.wait(TIMEOUT), w1.count_reboots()) == (0, 1)
 
 

@@ -8,8 +8,11 @@ use super::daemon::{Daemon, has_drain};
 use super::lock::Lock;
 use super::pending::{Pending, PendingFile};
 use super::plan::{After, Holder, Recovery};
+use super::withdrawal::contains_key;
 use super::{POLL_INTERVAL, Progress, RebootError, RebootFailure, RebootSession, limit, system};
+use crate::agent::announce::describe_follower;
 use crate::agent::services::ServiceReturn;
+use crate::fleet::report::Item;
 use crate::fleet::rollout::Cause;
 
 /// The longest wait for the services after a reboot was called off.
@@ -62,6 +65,13 @@ async fn advance(
         failure = daemon.find_failure().await?;
         services = daemon.read_report().await?.items.services;
     }
+
+    // Do not expect a role back that has moved to another host, such as a database's primary.
+    let mut expected = pending.services.clone();
+    if let Some(records) = &records {
+        expected.retain(|key| !contains_key(&records.taken_over, key));
+    }
+
     let progress = |key: &String| ServiceReturn::of(key, &services);
     let mut announced = pending.services.clone();
     announced.retain(|key| {
@@ -73,15 +83,17 @@ async fn advance(
     let settling = announced
         .iter()
         .find(|key| progress(key) == ServiceReturn::Settling);
+
     let lock = Lock::read(client).await?;
     let facts = After {
         is_held: lock.claim(&own).is_held(),
         has_reboot_drain: has_drain(records.as_ref(), Cause::Reboot),
         has_operator_drain: has_drain(records.as_ref(), Cause::Operator),
         failure: failure.as_deref(),
-        expected: &pending.services,
+        expected: &expected,
         announced: &announced,
     };
+
     match facts.decide() {
         Recovery::EndDrain => {
             if let Some(daemon) = &daemon {
@@ -92,7 +104,7 @@ async fn advance(
         Recovery::WaitFor(reason) => Ok(Some(reason)),
         Recovery::Release => {
             if let Some(key) = settling.filter(|_| facts.is_held) {
-                return Ok(Some(format!("the stop delay of {key}")));
+                return Ok(Some(describe_settling(key, &services)));
             }
             if let Some(daemon) = &daemon {
                 // The host may have gone down while it waited for room.
@@ -100,6 +112,22 @@ async fn advance(
             }
             lock.release(client, &own).await.map(|()| None)
         }
+    }
+}
+
+/// Describes what the return of a service waits for.
+fn describe_settling(key: &str, services: &[Item]) -> String {
+    let follower = services
+        .iter()
+        .filter(|service| service.key_or_name() == key)
+        .find_map(|service| service.announcer.as_ref()?.waits_for.as_ref());
+
+    match follower {
+        Some(follower) => format!(
+            "{} to apply the return of {key}",
+            describe_follower(follower)
+        ),
+        None => format!("the stop delay of {key}"),
     }
 }
 

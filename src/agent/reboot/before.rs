@@ -11,19 +11,22 @@ use super::lock::Lock;
 use super::pending::{Pending, PendingFile};
 use super::plan::{Before, Holder, RebootStep};
 use super::window::RebootWindow;
+use super::withdrawal::DrainProgress;
 use super::{
-    Progress, RebootError, RebootFailure, RebootSession, WATCH_TIMEOUT, limit, restraint, system,
-    without_conflict,
+    POLL_INTERVAL, Progress, RebootError, RebootFailure, RebootSession, WATCH_TIMEOUT, limit,
+    restraint, system, without_conflict,
 };
-use crate::agent::lock::{DRAIN_GRACE, Signals};
-use crate::agent::services::{LocalService, is_incomplete, list_reported, may_be_announced};
+use crate::agent::lock::Signals;
+use crate::agent::services::{LocalService, is_incomplete, list_reported};
 use crate::config::hostname;
-use crate::fleet::report::{HOLDING, Items, Role};
-use crate::fleet::rollout::advice::{format_command, format_release};
-use crate::fleet::rollout::{Cause, Obstacle, OwnRecords, TurnNews, Verdict};
+use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
+use crate::fleet::rollout::advice::{format_command, format_override, format_release};
+use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, TurnNews, Verdict};
 
-/// The longest wait for the announcers and locks of a drained host. The shutdown stops the rest.
-const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
+/// The time for which a drained host waits for a failing follower, before it calls the attempt off. It doubles with each
+/// attempt, so that a follower that fails only without this host does not make the service flap quickly.
+const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
+const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
 /// The event that the next step waits for.
 enum RebootPause {
@@ -51,6 +54,8 @@ struct Reboot<'a, S> {
     drained_at: Option<Instant>,
     /// The reason why it waits in the queue of turns and reboots, and since when.
     queued: Option<(Obstacle, Instant)>,
+    /// The time for which this attempt waits for a failing follower.
+    follower_grace: Duration,
     progress: Progress,
 }
 
@@ -110,6 +115,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             pending: None,
             drained_at: None,
             queued: None,
+            follower_grace: FOLLOWER_GRACE_MIN,
             progress: Progress::default(),
         })
     }
@@ -137,7 +143,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             match limit(self.advance()).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(pause)) => self.pause(pause).await,
-                Err(failure) => self.progress.recover(self.session, failure).await?,
+                Err(failure) => {
+                    // Restart the limits of the drain, because announcers cannot withdraw during an outage either.
+                    if let Some(drained_at) = &mut self.drained_at {
+                        *drained_at = Instant::now();
+                    }
+                    self.progress.recover(self.session, failure).await?;
+                }
             }
         }
     }
@@ -189,7 +201,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 .list_voters(claim.is_held() || claim.find_obstacle().is_none())
                 .await?
         };
-        let (mut records, mut items, mut statuses) = (None, Items::default(), None);
+
+        let mut records = None;
+        let mut items = Items::default();
+        let mut statuses = None;
         let mut services = Vec::new();
         if let Some(daemon) = &self.daemon {
             records = daemon.fetch_records().await?;
@@ -199,16 +214,24 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             services = list_reported(&report);
             items = report.items;
         }
+
         let is_drained = has_drain(records.as_ref(), Cause::Reboot);
         let will_ask = !is_drained && (claim.is_held() || self.queued.is_some());
         let turn = records
             .as_ref()
-            .and_then(|records| describe_turn(records, will_ask));
+            .and_then(|records| describe_turn(records, &items, will_ask));
         self.drained_at = is_drained.then(|| self.drained_at.unwrap_or_else(Instant::now));
-        let remaining = self
-            .drained_at
-            .map(|time| list_remaining(&items, time.elapsed()))
-            .unwrap_or_default();
+        let drain = match (&records, self.drained_at) {
+            (Some(records), Some(since)) => {
+                DrainProgress::of(&items, &records.needs_followers, since.elapsed())
+            }
+            _ => DrainProgress::default(),
+        };
+        if let Some(failure) = &drain.failure {
+            self.wait_for_failing_follower(failure).await?;
+            return Ok(Some(RebootPause::Nothing));
+        }
+
         let restraint = restraint::find_restraint(self.window).await;
         let work = turn.or_else(system::find_package_change).or(statuses);
         let facts = Before {
@@ -219,9 +242,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             restraint: restraint.as_deref(),
             work: work.as_deref(),
             needs_drain: records.is_some() && !is_drained,
-            remaining: &remaining,
+            remaining: &drain.remaining,
         };
         let is_locked_out = !claim.is_held() && claim.find_obstacle().is_some();
+
         match facts.decide() {
             RebootStep::Refuse(reason) => return Err(RebootError::Refused(reason).into()),
             RebootStep::WaitFor(reason) if restraint.is_some() => {
@@ -251,20 +275,50 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             RebootStep::Take if self.has_new_daemon() => self.identify().await?,
             RebootStep::Take => self.take(lock).await?,
             RebootStep::GiveBack(reason) => {
-                if let Some(pending) = &self.pending {
-                    give_back(self.session, pending).await?;
-                }
-                self.leave_queue().await?;
-                self.forget()?;
+                self.end_attempt().await?;
                 self.progress.wait_for(&reason).await;
             }
             RebootStep::Drain => return self.drain(&services).await.map(Some),
             RebootStep::Reboot => {
+                for warning in &drain.warnings {
+                    self.progress.show(&format!("warning: {warning}"));
+                }
                 self.note_services(&services)?;
                 return Ok(None);
             }
         }
         Ok(Some(RebootPause::Nothing))
+    }
+
+    /// Gives a follower time to recover, and then calls this attempt off, so that the lock is free for other hosts.
+    async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
+        let command = format_override(self.own.label(), None);
+        self.progress
+            .wait_for(&format!(
+                "{failure}; to go on anyway, which fails those requests, run {command}"
+            ))
+            .await;
+
+        let is_overdue = self
+            .drained_at
+            .is_some_and(|since| since.elapsed() >= self.follower_grace);
+        if is_overdue && self.is_revocable() {
+            self.end_attempt().await?;
+            self.follower_grace = FOLLOWER_GRACE_MAX.min(self.follower_grace * 2);
+            self.progress
+                .show("called this attempt off, because a follower is failing; trying again");
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Ends the drain, and gives up the lock and the place in the queue.
+    async fn end_attempt(&mut self) -> Result<(), RebootFailure> {
+        if let Some(pending) = &self.pending {
+            give_back(self.session, pending).await?;
+        }
+        self.leave_queue().await?;
+        Ok(self.forget()?)
     }
 
     async fn take(&mut self, lock: Lock) -> Result<(), RebootFailure> {
@@ -306,7 +360,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             self.progress.show("drained this host");
             return Ok(RebootPause::Nothing);
         };
-        let status = advise(format!("waiting for room: {obstacle}"), obstacle.advice());
+
+        let status = format!(
+            "waiting for room: {}",
+            describe_wait(&obstacle, response.blocker.as_ref())
+        );
         self.queued.take_if(|(known, _)| *known != obstacle);
         self.queued.get_or_insert((obstacle, Instant::now()));
         if let Some(pending) = self.pending.as_ref().filter(|_| self.is_revocable()) {
@@ -411,26 +469,35 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
 /// Describes a turn of this host that the reboot must wait for. From cluster version 5 on, a broken host may reboot, and
 /// the cluster itself holds back one that `will_ask` for room.
-fn describe_turn(records: &OwnRecords, will_ask: bool) -> Option<String> {
+fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     let turn = if records.has_rule {
         records.running.first().filter(|_| !will_ask)?
     } else {
         records.turns.first()?
     };
     let reason = format!("the turn of the hook {} on this host", turn.hook);
+
+    // Advise a release only if the hook is silent, because a running hook ends its turn by itself.
+    let is_running = items
+        .hooks
+        .iter()
+        .any(|hook| hook.name == turn.hook && ![DEAD, NOT_RUNNING].contains(&hook.state.as_str()));
+    if is_running {
+        return Some(reason);
+    }
     Some(advise(reason, Some(format_release(turn, &records.host))))
 }
 
-/// Lists the services and locks that a drain of this age has yet to remove. A stop delay is awaited however long it is.
-fn list_remaining(items: &Items, age: Duration) -> Vec<String> {
-    let is_patient = age < DRAIN_TIMEOUT;
-    let services = (items.services.iter())
-        .filter(|item| item.is_settling || is_patient && may_be_announced(item));
-    let locks = (items.locks.iter()).filter(|item| is_patient && item.state == HOLDING);
-    services
-        .chain(locks)
-        .map(|item| item.key_or_name().to_owned())
-        .collect()
+/// Describes why a reboot waits in the queue, with the command that ends the wait. Below cluster version 6 there is no blocker.
+pub(crate) fn describe_wait(obstacle: &Obstacle, blocker: Option<&ListedBlocker>) -> String {
+    let Some(blocker) = blocker else {
+        return advise(obstacle.to_string(), obstacle.advice());
+    };
+
+    match blocker.advice() {
+        Some(advice) => format!("{}; {advice}", blocker.reason),
+        None => blocker.reason.clone(),
+    }
 }
 
 fn advise(status: String, command: Option<String>) -> String {

@@ -12,6 +12,7 @@ mod plan;
 mod restraint;
 mod system;
 pub(crate) mod window;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 pub(crate) use self::after::finish;
-pub(crate) use self::before::reboot;
+pub(crate) use self::before::{describe_wait, reboot};
 pub(crate) use self::daemon::Daemon;
 pub(crate) use self::error::{RebootError, RebootFailure};
 pub(crate) use self::lock::Lock;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
@@ -73,13 +73,16 @@ impl PendingFile {
     /// Locks the record. Returns none while another process has it.
     pub(super) fn try_open() -> Result<Option<Self>, RebootError> {
         let failed = |error| RebootError::Local(format!("cannot lock {DIRECTORY}: {error}"));
-        // Whoever can open the directory can lock it.
+
+        // Restrict an existing directory too, because whoever can open the directory can lock it.
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(DIRECTORY)
+            .and_then(|()| fs::set_permissions(DIRECTORY, fs::Permissions::from_mode(0o700)))
             .and_then(|()| atomic_file::sync_directory_of(Path::new(DIRECTORY)))
             .map_err(failed)?;
+
         let lock = File::open(DIRECTORY).map_err(failed)?;
         match lock.try_lock() {
             Ok(()) => Ok(Some(Self { _lock: lock })),

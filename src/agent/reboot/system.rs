@@ -49,7 +49,8 @@ fn read_id(path: &str) -> Result<String, RebootError> {
 /// Describes a running change of packages. An update asks for a reboot before it is complete.
 pub(super) fn find_package_change() -> Option<String> {
     let is_locked = |path: &&str| {
-        let probe = Flock::from(FlockType::WriteLock);
+        // Look only for write locks, because any user who can read the file can hold a read lock.
+        let probe = Flock::from(FlockType::ReadLock);
         File::open(path).is_ok_and(|file| matches!(fcntl_getlk(&file, &probe), Ok(Some(_))))
     };
     let path = PACKAGE_LOCKS.into_iter().find(is_locked)?;

@@ -2,8 +2,10 @@
 
 use serde_json::json;
 
-use crate::agent::reboot::{Daemon, Holder, Lock, read_machine_id, without_conflict};
-use crate::client::RecordError;
+use crate::agent::reboot::{
+    Daemon, Holder, Lock, describe_wait, read_machine_id, without_conflict,
+};
+use crate::client::{Fault, RecordError};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::output::escape_controls;
@@ -31,11 +33,53 @@ pub(super) async fn print_status(session: &Session) -> Result<(), Exit> {
         );
         text += "\nOn a holder, systemctl status etcd-reboot-finish says what it waits for. etcdctl reboot --release HOST frees its slot.\n";
     }
+
+    let waiting = list_waiting(session).await;
+    if !waiting.is_empty() {
+        text += "\n";
+    }
+    for (host, reason) in &waiting {
+        text += &escape_controls(&format!("{host} waits: {reason}"));
+        text += "\n";
+    }
+
     let holders = holders
         .iter()
         .map(|holder| json!({"host": holder.name, "machineId": holder.id}));
-    let json = json!({"available": available, "max": max, "holders": Vec::from_iter(holders)});
+    let mut json = json!({"available": available, "max": max, "holders": Vec::from_iter(holders)});
+    if !waiting.is_empty() {
+        json["waiting"] = waiting
+            .iter()
+            .map(|(host, reason)| json!({"host": host, "reason": reason}))
+            .collect();
+    }
     Ok(session.output.print_result(&text, &json)?)
+}
+
+/// Lists the hosts whose reboots are queued, each with the cause of its wait.
+async fn list_waiting(session: &Session) -> Vec<(String, String)> {
+    let reboots = match session.client.fetch_rollouts().await {
+        Ok(overview) => overview.reboots,
+        // Still show the lock, which needs fewer rights and exists on servers without a queue.
+        Err(error) => {
+            if error.fault() == Fault::Unavailable {
+                stderr::line(format_args!(
+                    "warning: cannot list the waiting reboots: {error}"
+                ));
+            }
+            return Vec::new();
+        }
+    };
+
+    reboots
+        .into_iter()
+        .filter_map(|reboot| {
+            Some((
+                reboot.host,
+                describe_wait(&reboot.waits_for?, reboot.blocker.as_ref()),
+            ))
+        })
+        .collect()
 }
 
 pub(super) async fn set_max(session: &Session, max: u16) -> Result<(), Exit> {

@@ -1,0 +1,116 @@
+//! The progress of the drain before a reboot, from the report of this host.
+
+use std::time::Duration;
+
+use crate::agent::announce::describe_follower;
+use crate::agent::lock::DRAIN_GRACE;
+use crate::agent::services::may_be_announced;
+use crate::fleet::report::{HOLDING, Item, Items};
+use crate::fleet::rollout::to_service_keys;
+
+/// The longest wait for the announcers and locks of a drained host. The shutdown stops the rest.
+const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
+
+/// The longest wait after the stop delay for a confirmation that the cluster does not require.
+const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The unfinished part of a reboot's drain.
+#[derive(Debug, Default)]
+pub(super) struct DrainProgress {
+    /// The services and locks that the reboot waits for.
+    pub(super) remaining: Vec<String>,
+    /// A failing follower that the reboot waits for.
+    pub(super) failure: Option<String>,
+    /// The confirmations that the reboot does without.
+    pub(super) warnings: Vec<String>,
+}
+
+impl DrainProgress {
+    /// Judges a drain of this age. Every follower must confirm the withdrawal of the keys in `needs_followers`.
+    pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
+        let mut progress = Self::default();
+        let is_patient = age < DRAIN_TIMEOUT;
+
+        for service in &items.services {
+            if service.is_settling {
+                let is_required = contains_key(needs_followers, service.key_or_name())
+                    && service.is_failing != Some(true);
+                progress.add_settling(service, is_required, age);
+            } else if is_patient && may_be_announced(service) {
+                progress.remaining.push(service.key_or_name().to_owned());
+            }
+        }
+
+        let held = items
+            .locks
+            .iter()
+            .filter(|lock| is_patient && lock.state == HOLDING);
+        progress
+            .remaining
+            .extend(held.map(|lock| lock.key_or_name().to_owned()));
+        progress
+    }
+
+    fn add_settling(&mut self, service: &Item, is_required: bool, age: Duration) {
+        let key = service.key_or_name();
+        let follower = service
+            .announcer
+            .as_ref()
+            .and_then(|facts| facts.waits_for.as_ref());
+        let name = follower.map_or_else(|| String::from("a follower"), describe_follower);
+        let is_failing = follower.is_some_and(|follower| follower.is_failing);
+
+        let stop_delay = Duration::from_secs(service.stop_delay.unwrap_or(0));
+        let is_overdue = age.saturating_sub(stop_delay) >= OPTIONAL_CONFIRMATION_TIMEOUT;
+        if !is_required && (is_failing || is_overdue) {
+            self.warnings
+                .push(format!("{name} may still send traffic to {key}"));
+            return;
+        }
+
+        if is_failing {
+            self.failure = Some(format!("{name}, which would keep sending traffic to {key}"));
+        }
+        self.remaining.push(match follower {
+            Some(_) => format!("{key} (not yet applied by {name})"),
+            None => key.to_owned(),
+        });
+    }
+}
+
+/// Returns whether a list from the cluster's records has an announced key.
+pub(super) fn contains_key(recorded: &[String], key: &str) -> bool {
+    to_service_keys(&[&[key.to_owned()]])
+        .iter()
+        .any(|key| recorded.contains(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_required_confirmation_is_awaited_without_a_limit() {
+        for (required, is_failing, age, waits, fails) in [
+            ("services/web/w1", false, 9000, true, false),
+            ("services/web/w1", true, 100, true, true),
+            ("services/db/w1", false, 129, true, false),
+            ("services/db/w1", false, 130, false, false),
+            ("services/db/w1", true, 100, false, false),
+        ] {
+            let items = json!({"services": [{
+                "name": "/services/web/w1", "state": "drained", "level": "ok", "stopDelay": 100, "isSettling": true,
+                "announcer": {"waitsFor": {"host": "lb", "hook": "nginx", "isFailing": is_failing}},
+            }]});
+            let items = serde_json::from_value(items).expect("items");
+
+            let progress =
+                DrainProgress::of(&items, &[required.to_owned()], Duration::from_secs(age));
+            assert_eq!(!progress.remaining.is_empty(), waits, "{progress:?}");
+            assert_eq!(progress.warnings.is_empty(), waits, "{progress:?}");
+            assert_eq!(progress.failure.is_some(), fails, "{progress:?}");
+        }
+    }
+}

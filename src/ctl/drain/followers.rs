@@ -1,0 +1,91 @@
+//! The followers, such as balancers, that have yet to apply the withdrawals of a drained host.
+
+use crate::agent::announce::{describe_follower, select_awaited};
+use crate::client::Client;
+use crate::client::fleet::FleetError;
+use crate::fleet::report::view::{Host, Presence, View};
+use crate::fleet::report::{ANNOUNCED, DRAINED, Item, PendingFollower};
+use crate::fleet::rollout::{is_same_service, to_service_keys};
+
+/// A withdrawal that is not complete, although its key is gone.
+pub(super) struct UnconfirmedWithdrawal {
+    pub(super) label: String,
+    /// None while no particular follower is known to be behind.
+    pub(super) follower: Option<PendingFollower>,
+    /// Whether the instance is healthy, and another one could take its traffic. A balancer may well refuse to drop its last
+    /// backend.
+    pub(super) is_required: bool,
+}
+
+impl UnconfirmedWithdrawal {
+    /// Checks a service whose key is gone at `index`. There is no index if another host announces the same key.
+    pub(super) async fn find(
+        client: &Client,
+        view: &View,
+        host: &Host,
+        service: &Item,
+        index: Option<u64>,
+    ) -> Result<Option<Self>, FleetError> {
+        let is_current = host.state == Presence::Reporting && service.state == DRAINED;
+
+        let follower = match (&service.announcer, index) {
+            (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
+            (Some(_), _) if is_current => return Ok(None),
+            (_, None) => return Ok(None),
+            // Ask in place of an announcer that is of an earlier release, or does not report.
+            (_, Some(index)) => {
+                let api = service.api.unwrap_or_default();
+                match client
+                    .wait_for_followers(api, service.key_or_name(), index)
+                    .await
+                {
+                    Ok(progress) if !progress.is_confirmed() => {
+                        select_awaited(&progress, true).cloned()
+                    }
+                    Ok(_) | Err(FleetError::Unsupported | FleetError::Denied) => return Ok(None),
+                    Err(error) => return Err(error),
+                }
+            }
+        };
+
+        let is_healthy = is_current && service.is_failing != Some(true);
+        Ok(Some(Self {
+            label: service.label(),
+            follower,
+            is_required: is_healthy && has_other_instance(view, host, service),
+        }))
+    }
+
+    /// Returns whether only failing followers are left, so that waiting does not help.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.follower
+            .as_ref()
+            .is_some_and(|follower| follower.is_failing)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let follower = self
+            .follower
+            .as_ref()
+            .map_or_else(|| String::from("a follower"), describe_follower);
+        format!(
+            "{follower} may still send traffic to {}",
+            self.label.escape_debug()
+        )
+    }
+}
+
+fn has_other_instance(view: &View, host: &Host, service: &Item) -> bool {
+    let to_key = |item: &Item| {
+        to_service_keys(&[&[item.label()]])
+            .pop()
+            .unwrap_or_default()
+    };
+    let key = to_key(service);
+
+    view.hosts
+        .iter()
+        .filter(|other| other.name != host.name)
+        .flat_map(|other| &other.items.services)
+        .any(|item| item.state == ANNOUNCED && is_same_service(&key, &host.name, &to_key(item)))
+}

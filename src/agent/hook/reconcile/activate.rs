@@ -330,7 +330,7 @@ impl Attempt {
             TurnEnd::CommandFailed => Err(ApplyError::Command(self.plan.spec.name(), outcome)),
             TurnEnd::VerifyFailed => Err(ApplyError::Verify(limit, outcome)),
             TurnEnd::Relapsed(after) => Err(ApplyError::Relapse(after.as_secs(), outcome)),
-            TurnEnd::NotBack(reason) => Err(ApplyError::Return(reason)),
+            TurnEnd::NotBack(loss) => Err(ApplyError::Return(loss)),
         }
     }
 

@@ -15,11 +15,12 @@ use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
 use super::plan::{FilePlan, StatePlan};
 use super::prepare::{PrepareError, Prepared};
 use super::record::{RecordFile, RenderRecord};
-use super::withheld::Withheld;
+use crate::agent::announce::withhold::{Selection, Withholding};
 use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, elsewhere};
+use crate::agent::rollout::turn::Loss;
 use crate::client::Client;
 
 /// The plan, client and state with which a hook changes its host.
@@ -50,6 +51,13 @@ pub(super) struct TrialRecovery {
     /// Whether the command of the last rollback has succeeded, so that its service may only be slow to start.
     pub(super) has_run_rollback: bool,
     pub(super) withheld: Withheld,
+}
+
+/// The hook's lease, and the services that it keeps from being announced.
+#[derive(Default)]
+pub(super) struct Withheld {
+    pub(super) lease: Option<Withholding>,
+    pub(super) selection: Selection,
 }
 
 /// A state whose new files are written and checked.
@@ -99,8 +107,8 @@ pub(super) enum ApplyError {
     /// The seconds for which `verify` had passed, and its result then.
     #[error("verify passed for only {0} s: then it {1}")]
     Relapse(u64, Outcome),
-    #[error("not announced again: {0}")]
-    Return(String),
+    #[error("{0}")]
+    Return(Loss),
     /// The services could not be withdrawn, for this reason.
     #[error("postponed: {0}")]
     Postponed(String),
@@ -132,7 +140,8 @@ impl ApplyError {
                 "verify: {} after passing for {seconds} s",
                 outcome.summary()
             ),
-            Self::Return(_) => String::from("a service is not announced again"),
+            Self::Return(Loss::Died(_)) => String::from("a service has died"),
+            Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
             Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
             Self::Check(_, outcome) => format!("check: {}", outcome.summary()),

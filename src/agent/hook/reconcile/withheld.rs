@@ -2,15 +2,8 @@
 
 use std::io;
 
-use super::apply::Attempt;
+use super::apply::{Attempt, Withheld};
 use crate::agent::announce::withhold::{self, Selection, Withholding};
-
-/// The hook's lease, and the services that it selects.
-#[derive(Default)]
-pub(super) struct Withheld {
-    lease: Option<Withholding>,
-    pub(super) selection: Selection,
-}
 
 impl Attempt {
     /// Replaces the withheld services. Even an empty selection tells announcers that a turn is running.

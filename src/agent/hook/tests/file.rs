@@ -186,8 +186,9 @@ fn each_problem_has_its_line_and_what_is_expected() {
         [
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
-            "3: unknown key `frequency`; expected one of api, command, concurrency, debounce, environment, healthy-for, initial, \
-             json, key, on-failure, once, recursive, retry, rollout, templates, timeout, user, verify, wait",
+            "3: unknown key `frequency`; expected one of api, command, concurrency, debounce, environment, follower, healthy-for, initial, \
+             json, key, on-failure, once, recursive, retry, rollout, services, show-output, templates, timeout, user, verify, \
+             verify-timeout, wait, withdraw",
         ]
     );
 }

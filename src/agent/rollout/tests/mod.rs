@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use super::machine::PRECEDENCE_MAX;
 use super::*;
 use crate::fleet::rollout::legacy::tests::*;
-use crate::fleet::rollout::legacy::*;
 use crate::fleet::rollout::*;
 
 fn target(state: &str) -> Target {

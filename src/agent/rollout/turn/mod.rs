@@ -82,8 +82,17 @@ pub(crate) enum TurnEnd {
     VerifyFailed,
     /// `verify` has failed after passing for this long.
     Relapsed(Duration),
-    /// A service has died or has not returned, as this text says.
-    NotBack(String),
+    NotBack(Loss),
+}
+
+/// The way in which a service has failed to return.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Loss {
+    #[error("the service of {0} has died after the command; see its log")]
+    Died(String),
+    /// The key and the status of its announcer.
+    #[error("not announced again: {0}")]
+    Missing(String),
 }
 
 /// The step that a turn has reached.
@@ -530,7 +539,7 @@ impl Turn {
                 || observed.has_newer_files && overdue >= RETURN_GRACE;
             Ok(is_over.then_some(TurnEnd::PassedWithout(missing)))
         } else if overdue >= self.plan.verify_timeout {
-            Err(TurnEnd::NotBack(missing))
+            Err(TurnEnd::NotBack(Loss::Missing(missing)))
         } else if observed.has_newer_files && overdue >= RETURN_GRACE {
             Err(TurnEnd::Superseded)
         } else {
@@ -552,10 +561,7 @@ impl Turn {
             .services
             .iter()
             .find(|service| service.is_lost(self.plan.verify_timeout))?;
-        Some(TurnEnd::NotBack(format!(
-            "the service of {} has died after the command; see its log",
-            lost.planned.key
-        )))
+        Some(TurnEnd::NotBack(Loss::Died(lost.planned.key.clone())))
     }
 
     fn find_missing(&self) -> Option<String> {

@@ -295,7 +295,7 @@ fn a_rollback_ends_without_its_service_only_if_verify_passes() {
     let missing = format!("{KEY} is failing");
     for (has_verify, expected) in [
         (true, TurnEnd::PassedWithout(missing.clone())),
-        (false, TurnEnd::NotBack(missing)),
+        (false, TurnEnd::NotBack(Loss::Missing(missing))),
     ] {
         let mut host = Host::new(TurnPlan {
             is_rollback: true,

@@ -1,6 +1,7 @@
 """The extent of a turn, the hosts that need one, and what they report. Needs root."""
 
 import errno
+import fcntl
 import json
 import os
 from pathlib import Path
@@ -20,6 +21,19 @@ def daemons(programs, shared_processes):
 def rollout(processes, daemons, request):
     with open_rollout(processes, daemons, getattr(request, "param", "v2")) as opened:
         yield opened
+
+    release_instances(opened)
+
+
+def release_instances(rollout):
+    """Forget the services of a test, so that their host is not down in the next one. Without systemd, a stop counts as a crash."""
+
+    def list_instances():
+        return json.loads(request(rollout.member.as_root(), "GET", "/v2/rollouts")[1]).get("instances", [])
+
+    if list_instances():
+        wait_for(lambda: all(instance["health"] == "failed" for instance in list_instances()), "the services are down")
+        rollout.admin.ctl("rollout", "release", rollout.admin.name)
 
 
 def announce(rollout):
@@ -153,7 +167,8 @@ def test_the_first_run_of_a_once_hook_needs_a_turn_if_the_host_announces(rollout
     announce(rollout)
     rollout.join(live, idle, once=True, templates=None, on_failure=None, healthy_for=0)
     idle.wait_for_count("serves", "")
-    live.wait_for("waiting for its turn", None, "etcdctl rollout release w1")
+    live.wait_for("waiting for its turn", None, "w1 has the turn")
+    assert "rollout release" not in json.dumps(live.read_status()), "that advice is only for a silent host"
     hold.unlink()
     live.wait_for_count("serves", "")
 
@@ -357,3 +372,18 @@ def test_a_balancer_with_a_rollout_gets_a_warning(rollout, daemons, key):
         host.configure(key=key, templates=[{"dest": str(host.file), "inline": "x"}], **settings)
         warnings = daemons[0].fleet.read_warnings("hook", "check", "--dir", host.hook_file.parent)
         assert warnings.count("remove `rollout`") == len(settings)
+
+
+@pytest.mark.parametrize("mode", [fcntl.LOCK_SH, fcntl.LOCK_EX])
+def test_a_reader_of_a_world_readable_lock_file_cannot_hold_a_turn(rollout, mode):
+    host = rollout.admin
+    host.state.mkdir(0o755)
+    for name in (".commands.lock", "app.rendered.lock"):
+        host.flag(f"state/{name}").chmod(0o644)
+
+    with (host.state / ".commands.lock").open() as reader:
+        fcntl.flock(reader, mode)
+        rollout.start(host)
+
+    locks = [path for path in host.state.iterdir() if path.suffix in (".lock", ".claim")]
+    assert [path.stat().st_mode & 0o777 for path in locks] == [0o600] * 4

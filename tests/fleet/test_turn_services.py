@@ -1,0 +1,288 @@
+"""The services of a host during its turn: their withdrawal, their return, and waits that are no failure. Needs root."""
+
+import json
+import signal
+import subprocess
+
+import pytest
+from fixture.backends import CHECK, QUICK_ANNOUNCER, Site
+from fixture.fleet import request
+from fixture.hooks import HookHost
+from fixture.processes import TIMEOUT, pause, wait_for
+
+both_keyspaces = pytest.mark.parametrize("api", ["v2", "v3"])
+
+# It counts its runs in the file `verified`, and fails while the file `unready` exists.
+VERIFY = f"echo >>verified; [ ! -e unready ] || exit 1\n{CHECK}"
+
+
+@pytest.fixture
+def site(programs, processes, api):
+    return Site(programs, processes, api, 2)
+
+
+def start_hook(site, **settings):
+    """Start the hook on the first backend only, so that it is known which host takes the turn."""
+    host = site.backends[0]
+    host.configure(**{"verify": VERIFY} | settings).start()
+    site.wait_for_phase("applied", host)
+    return host
+
+
+def start_balancer(site, programs):
+    """Start a follower whose reload waits while the file `slow` exists, and fails while `broken` exists."""
+    balancer = HookHost(programs, site.processes, "n1", f"unix://{site.member.socket}", site.backends[0].api)
+    inline = "{% for backend in ls('/services/web') %}{{ backend.value }};{% endfor %}"
+    balancer.configure(
+        key="/services/web",
+        templates=[{"dest": str(balancer.file), "inline": inline}],
+        command="while [ -e slow ]; do sleep 0.2; done; [ ! -e broken ]",
+        on_failure=None,
+    )
+    balancer.start().wait_for("up to date", "w1;w2;")
+    return balancer
+
+
+def has_key(host, service="web"):
+    listing = ["v3", "get", "--prefix", "--keys-only"] if host.api == "v3" else ["ls", "--recursive"]
+    return f"/services/{service}/{host.name}" in host.ctl(*listing, "/services").split()
+
+
+def wait_for_announcer(host, state, service="web"):
+    def has_state():
+        report = json.loads(request(host.daemon.as_root(), "GET", "/v2/local/report")[1])
+        return [item["state"] for item in report["services"] if item["name"] == service] == [state]
+
+    wait_for(has_state, f"{service} is {state} on {host.name}", interval=0.2)
+
+
+def wait_for_log(host, text):
+    wait_for(lambda: text in host.read_log(), f"{host.name} logs {text!r}")
+
+
+def wait_for_verify(host, runs):
+    """Wait for further runs of `verify`, which are half a second apart unless the service is withheld."""
+    counter = host.flag("verified")
+    goal = counter.stat().st_size + runs
+    wait_for(lambda: counter.stat().st_size >= goal, f"verify runs {runs} times")
+
+
+def begin_held(host, value):
+    """Set a value, and return the file that keeps its command from ending."""
+    hold = host.flag(f"hold-{value}")
+    host.put(value)
+    host.wait_for_count("begins", value)
+    return hold
+
+
+def stop_announcer(host):
+    host.announcer.terminate()
+    host.announcer.wait(TIMEOUT)
+
+
+def assert_passes(site, host):
+    """Check that the value `second` passes with one restart."""
+    site.ctl("rollout", "wait", "/config/app", "--timeout", "50")
+    assert host.read_journal() == [(host.name, "begins", "second")]
+
+
+@both_keyspaces
+def test_a_named_service_is_not_announced_until_verify_passes(site):
+    host = start_hook(site, services=["web"])
+    unready = host.flag("unready")
+    hold = begin_held(host, "second")
+    assert not has_key(host)
+
+    stop_announcer(host)
+    hold.unlink()
+    wait_for_verify(host, 1)
+    host.announce(QUICK_ANNOUNCER)
+    wait_for_announcer(host, "withdrawn for a turn")
+    wait_for_verify(host, 10)
+    assert not has_key(host)
+
+    unready.unlink()
+    assert_passes(site, host)
+    assert has_key(host)
+
+
+@pytest.mark.parametrize("api", ["v2"])
+@pytest.mark.parametrize("settings", [{}, {"services": ["web"], "withdraw": False}])
+def test_other_hooks_keep_their_service_announced(site, settings):
+    host = start_hook(site, command="true", **settings)
+    host.flag("unready")
+    host.put("second")
+
+    wait_for_verify(host, 3)
+    assert has_key(host)
+
+
+@pytest.mark.parametrize("api", ["v3"])
+def test_a_slow_rollback_stays_withdrawn_and_is_not_repeated(site):
+    # It fails until the rollback has failed, and then waits for the file `ready`.
+    verify = "grep -q 'the rollback failed' state/app.rendered && until [ -e ready ]; do sleep 0.1; done"
+    host = start_hook(site, services=["web"], verify_timeout=5, verify=verify)
+    host.put("bad")
+    site.wait_for_phase("failed", host)
+    assert not has_key(host)
+
+    host.flag("ready")
+    site.wait_for_phase("rolled-back", host)
+    assert has_key(host) and host.count("begins", "first") == 1
+    assert "verify did not pass within 5 s" in host.read_log()
+
+
+@both_keyspaces
+def test_a_follower_that_fails_during_the_withdrawal_postpones_the_turn(site, programs):
+    balancer = start_balancer(site, programs)
+    host = start_hook(site, services=["web"])
+    slow = balancer.flag("slow")
+    host.put("second")
+    wait_for_log(host, "the turn is waiting for the hook app on n1")
+
+    broken = balancer.flag("broken")
+    slow.unlink()
+    wait_for_log(host, "because the hook app on n1 is failing")
+    site.wait_for_blocker(host, "failing-follower", "second")
+    wait_for_announcer(host, "announced")
+    assert host.read() == "first w1\n" and not site.read_host(host)["hasTurn"]
+
+    broken.unlink()
+    assert_passes(site, host)
+
+
+@pytest.mark.parametrize("api", ["v2"])
+def test_a_peer_that_fails_during_a_long_withdrawal_postpones_the_turn(site, programs):
+    balancer = start_balancer(site, programs)
+    host = start_hook(site, services=["web"])
+    balancer.flag("slow")
+    host.put("second")
+    wait_for_announcer(host, "withdrawn for a turn")
+
+    site.backends[1].flag("down")
+    site.wait_for_blocker(host, "last-instance", "second")
+    wait_for_announcer(host, "announced")
+
+
+@pytest.mark.parametrize("api", ["v3"])
+def test_a_service_is_not_restarted_while_it_cannot_be_withdrawn(site):
+    host = site.backends[0]
+    check = "touch checking; while [ -e checking ]; do sleep 0.1; done; test -s {{path}}"
+    template = {"dest": str(host.file), "inline": "{{ get('/config/app/value') }} w1\n", "check": f"[ -e checked ] || {{ {check}; }}"}
+    start_hook(site, services=["web"], templates=[template])
+    host.put("second")
+    wait_for((host.folder / "checking").exists, "the check runs")
+    assert has_key(host), "a rejected file must not cost a withdrawal"
+
+    pause(site.member.process)
+    host.flag("checked")
+    (host.folder / "checking").unlink()
+    wait_for_log(host, "the turn is waiting for the cluster")
+    wait_for_announcer(host, "waiting for the cluster")
+    assert host.read() == "first w1\n"
+
+    site.member.process.send_signal(signal.SIGCONT)
+    assert_passes(site, host)
+
+
+@pytest.mark.parametrize(("api", "needs_announcement"), [("v2", False), ("v3", False), ("v2", True)])
+def test_an_outage_that_outlasts_the_timeout_fails_no_change(site, needs_announcement):
+    host = start_hook(site, timeout=8, healthy_for=6)
+    host.put("second")
+    wait_for_verify(host, 2)
+
+    pause(site.member.process)
+    if needs_announcement:
+        host.flag("unready")
+    wait_for_verify(host, 36)
+
+    (host.folder / "unready").unlink(missing_ok=True)
+    site.member.process.send_signal(signal.SIGCONT)
+    assert_passes(site, host)
+
+
+@both_keyspaces
+def test_a_service_that_starts_and_dies_fails_the_turn_without_verify(site):
+    host = start_hook(site, verify=None, healthy_for=None)
+    hold = begin_held(host, "second")
+    stop_announcer(host)
+    host.announce(QUICK_ANNOUNCER)
+    hold.unlink()
+    wait_for_announcer(host, "announced")
+    stop_announcer(host)
+
+    site.ctl("rollout", "wait", "/config/app", status=5)
+    halt = site.read_rollout()["halt"]
+    assert halt["step"] == "return" and "has died" in halt["output"]
+    host.wait_for_count("begins", "first")
+
+
+@both_keyspaces
+def test_a_primary_need_not_return_after_a_takeover(site):
+    host, successor = site.backends
+    role = host.flag("primary")
+    for backend in site.backends:
+        options = ["--api", backend.api, "--check", "test -e primary", *QUICK_ANNOUNCER]
+        arguments = ["announce", *options, f"/services/primary/{backend.name}", backend.name]
+        site.processes.start(f"{backend.name}-primary", *backend.etcdctl, *arguments, cwd=backend.folder)
+    wait_for_announcer(host, "announced", "primary")
+    start_hook(site, timeout=15)
+
+    hold = begin_held(host, "second")
+    role.unlink()
+    wait_for_announcer(host, "failing", "primary")
+    hold.unlink()
+    successor.flag("primary")
+
+    assert_passes(site, host)
+    assert has_key(successor, "primary")
+
+
+@pytest.mark.parametrize("api", ["v2"])
+def test_a_rollback_that_passes_verify_ends_the_turn(site):
+    host = start_hook(site, verify="exit 0", timeout=6)
+    hold = begin_held(host, "second")
+    host.flag("down")
+    wait_for_announcer(host, "failing")
+    hold.unlink()
+
+    site.wait_for_phase("rolled-back", host)
+    assert not site.read_host(host)["hasTurn"] and host.count("begins", "first") == 1
+    assert "the rollback has passed verify, but /services/web/w1 is failing" in host.read_log()
+
+
+@pytest.mark.parametrize("api", ["v3"])
+def test_a_hook_without_services_may_make_a_check_fail(site):
+    host = start_hook(site, verify=None, services=[])
+    hold = begin_held(host, "second")
+    host.flag("down")
+    wait_for_announcer(host, "failing")
+    hold.unlink()
+
+    assert_passes(site, host)
+
+
+@pytest.mark.parametrize("api", ["v2"])
+def test_a_failure_of_a_service_that_was_down_beside_a_healthy_one_halts_nothing(site):
+    host = site.backends[0]
+    site.processes.start("exporter", *host.etcdctl, "announce", "/services/exporter/w1", "w1")
+    wait_for_announcer(host, "announced", "exporter")
+    start_hook(site, verify_timeout=3)
+    host.flag("down")
+    site.wait_for_health("failed", host)
+
+    host.put("second")
+    site.wait_for_phase("failed", host)
+    assert "down before" in site.read_host(host)["setAside"] and not site.read_rollout()["halt"]
+
+
+@pytest.mark.parametrize("api", ["v2"])
+def test_a_name_that_matches_nothing_gets_a_warning(site):
+    host = start_hook(site, services=["web", "wbe"])
+    check = [*host.etcdctl, "hook", "check", "--dir", host.hook_file.parent]
+    checked = subprocess.run(check, capture_output=True, text=True, timeout=TIMEOUT, check=True).stderr
+    host.put("second")
+    assert_passes(site, host)
+
+    for text in checked, host.read_log():
+        assert text.count("matches no unit or announcer") == 1 and "`services` names wbe" in text, text

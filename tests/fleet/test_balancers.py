@@ -165,7 +165,8 @@ class Haproxy(Balancer):
 
     def start_program(self):
         # Use master-worker mode, as the package's unit does.
-        self.host.processes.start("balancer", "/usr/sbin/haproxy", "-W", "-f", self.host.file, "-p", self.folder / "pid")
+        options = ["-W", "-f", self.host.file, "-p", self.folder / "pid"]
+        self.host.processes.start("balancer", "/usr/sbin/haproxy", *options)
 
 
 @pytest.fixture
@@ -189,7 +190,9 @@ def test_the_last_list_stays_until_a_backend_returns(host, kind):
     balancer.wait_for_status("up to date")
 
 
-@pytest.mark.parametrize(("kind", "empty_list", "status"), [(Nginx, "server 127.0.0.1:1 down;", 502), (Haproxy, "", 503)])
+@pytest.mark.parametrize(
+    ("kind", "empty_list", "status"), [(Nginx, "server 127.0.0.1:1 down;", 502), (Haproxy, "", 503)]
+)
 def test_an_empty_list_fails_every_request(host, kind, empty_list, status):
     balancer = kind(host)
     balancer.start({KEEP_LAST_LIST: empty_list})

@@ -32,6 +32,15 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
         if let Some(finished) = finish_rollout(&before, timers, group, rollout) {
             state.rollouts.insert(group.clone(), finished);
         }
+
+        // Remove the output that cluster version 5 has stored, because it may contain secrets.
+        let has_output = rollout
+            .ended_halt
+            .as_ref()
+            .is_some_and(|halt| !halt.output.is_empty());
+        if has_output && let Some(halt) = &mut state.rollouts[group].ended_halt {
+            halt.output.clear();
+        }
     }
 }
 

@@ -135,11 +135,9 @@ pub(super) fn record_lost_service(
         Blame::Change(HaltKind::LostService)
     };
 
-    let reason = format!("/{key} went down after the host had passed");
     let halt = Halt {
         revision,
-        step: String::from("observation"),
-        ..rollout.describe_halt(host, &view, &reason, evidence.observed.unix_time)
+        ..rollout.describe_loss(host, &view, key, evidence.observed.unix_time)
     };
     act_on_blame(rollout, blame, halt);
 }

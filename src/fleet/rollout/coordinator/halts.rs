@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::fleet::rollout::state::{
-    Availability, Halt, HaltKind, HookSettings, Participant, Priority, Rollout,
+    Availability, Halt, HaltKind, HookSettings, Participant, Priority, Rollout, Watch,
 };
 use crate::fleet::rollout::{Obstacle, Phase, View};
 
@@ -137,6 +137,15 @@ impl Rollout {
         }
     }
 
+    /// Returns the halt that a lost service would cause, without its revision and cause.
+    pub(super) fn describe_loss(&self, host: &str, view: &View, key: &str, time: u64) -> Halt {
+        let reason = format!("/{key} went down after the host had passed");
+        Halt {
+            step: String::from("observation"),
+            ..self.describe_halt(host, view, &reason, time)
+        }
+    }
+
     /// Halts a version of the keys, unless another host's failure covers it already.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
         // Replace a halt that one host's success would lift, because this failure says more about the values.
@@ -266,10 +275,38 @@ impl Rollout {
             })
         });
 
-        match successor {
+        match successor.or_else(|| self.find_lost_service(refuted)) {
             Some(halt) => self.halt(halt),
             None => self.end_halt(),
         }
+    }
+
+    /// Returns the halt for another host that has passed with the same values, and has lost its service since.
+    fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
+        // A pass with other files is a correction, which the hosts that are down need.
+        let passed = self.participants.get(&refuted.host)?;
+        if passed.view.content != refuted.view.content {
+            return None;
+        }
+
+        self.others(&refuted.host).find_map(|(host, other)| {
+            let Some(Watch::Down {
+                key,
+                was_working: true,
+            }) = &other.watch
+            else {
+                return None;
+            };
+            let view = View {
+                index: refuted.view.index,
+                ..other.passed.clone()?
+            };
+            view.has_values_of(&refuted.view).then(|| Halt {
+                revision: refuted.revision,
+                cause: HaltKind::LostService,
+                ..self.describe_loss(host, &view, key, refuted.time)
+            })
+        })
     }
 
     /// Returns whether a hook reads other keys than the failed one, so that its digests cannot show a fix. Only the failed

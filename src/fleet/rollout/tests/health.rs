@@ -414,3 +414,51 @@ fn a_down_host_that_returns_and_fails_again_with_the_change_does_not_excuse_it()
     site.report_failure("a/wide", 2, Phase::RolledBack);
     assert!(site.is_halted());
 }
+
+#[test]
+fn a_retry_that_passes_leaves_the_halt_with_a_host_that_has_lost_its_service() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.fail("b", 2, Phase::Failed);
+    site.report("a", Down);
+    site.wait(31);
+
+    site.pass("b", 2);
+    assert_eq!(
+        site.ask("c", 2),
+        "the change failed on a (/services/web/a went down after the host had passed)"
+    );
+}
+
+#[test]
+fn the_output_of_a_migrated_halt_is_removed_when_the_halt_ends() {
+    let mut site = Site::new(5, "a b");
+    site.facts.output = "hunter2".to_owned();
+    site.fail("a", 2, Phase::RolledBack);
+    site.raise_version();
+
+    let has_output = |site: &Site| {
+        site.table
+            .documents()
+            .values()
+            .any(|document| document.contains("hunter2"))
+    };
+    assert!(has_output(&site));
+    site.update("a", 3);
+    assert!(!has_output(&site));
+}
+
+#[test]
+fn a_new_host_stands_in_only_after_its_first_run() {
+    let mut site = backends("a");
+    assert_eq!(site.send("b", ask(view(1, "1"), Condition::New)), "ok");
+    site.report("b", Announced);
+    site.wait(10);
+    assert_eq!(
+        site.reboot("a"),
+        "the instance on b is not ready yet, and no other instance of /services/web is healthy"
+    );
+
+    site.pass("b", 1);
+    assert_eq!(site.reboot("a"), "ok");
+}

@@ -144,10 +144,11 @@ impl<'a> Queue<'a> {
             ..Answer::accepted()
         };
 
-        let blocker = self
-            .safety
-            .check_followers(&planned)
-            .or_else(|| self.safety.check_instances(&planned, &others));
+        let blocker = self.safety.check_followers(&planned).or_else(|| {
+            self.safety
+                .list_last_instances(&planned, &others)
+                .max_by_key(|blocker| self.delays_drain(host, blocker))
+        });
         let Some(blocker) = blocker else {
             return answer;
         };
@@ -156,23 +157,27 @@ impl<'a> Queue<'a> {
         }
 
         let mut explanation = self.explain_blocker((host, None), &blocker);
-        let must_wait = if let Blocker::LastInstance { cause, health, .. } = &blocker {
-            let is_on_its_way = matches!(
-                cause,
-                Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
-            ) || *health == Health::Settling;
-            is_on_its_way && !explanation.is_stuck
-        } else {
-            true
-        };
 
         explanation.command = None;
-        if must_wait && !is_forced {
+        if self.delays_drain(host, &blocker) && !is_forced {
             answer.verdict = Verdict::Wait(blocker.to_obstacle(host));
             explanation.command = Some(format_host_command("drain --force", host));
         }
         answer.blocker = Some(explanation);
         answer
+    }
+
+    /// Returns whether a blocker makes a drain wait, instead of causing only a warning.
+    fn delays_drain(&self, host: &str, blocker: &Blocker) -> bool {
+        let Blocker::LastInstance { cause, health, .. } = blocker else {
+            return true;
+        };
+
+        let is_on_its_way = matches!(
+            cause,
+            Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
+        ) || *health == Health::Settling;
+        is_on_its_way && !self.explain_blocker((host, None), blocker).is_stuck
     }
 
     fn refuse(&self, id: WaiterId<'_>, blocker: &Blocker) -> Answer {

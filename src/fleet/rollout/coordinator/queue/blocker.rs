@@ -166,11 +166,10 @@ pub(crate) fn describe_health(host: &str, instance: &str, health: Health) -> Str
         Health::Suspect => "is not confirmed by its health check",
         Health::Failed => "is down",
         Health::Stopped => "was just stopped",
-        Health::Healthy
-        | Health::Disconnected
-        | Health::Withdrawn
-        | Health::TakenOver
-        | Health::Released => "is not announced",
+        Health::Healthy => "is not ready yet",
+        Health::Disconnected | Health::Withdrawn | Health::TakenOver | Health::Released => {
+            "is not announced"
+        }
     };
     format!("{instance} on {host} {state}")
 }

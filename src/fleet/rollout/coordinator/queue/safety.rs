@@ -9,7 +9,9 @@ use crate::fleet::rollout::coordinator::redundancy::{Member, Services, group_by_
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::instances::ServicePattern;
-use crate::fleet::rollout::state::{FleetState, Health, Redundancy, Rollout, ServiceInstance};
+use crate::fleet::rollout::state::{
+    FleetState, Health, Redundancy, Rollout, ServiceInstance, Watch,
+};
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
 /// The records and the announcements, with the indices that the checks share.
@@ -107,28 +109,38 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether a disruption cannot end before a planned turn has repaired a service, because its host has the last
-    /// healthy instance and needs a turn too. If it counted towards `at-once`, the two hosts would wait for each other.
+    /// Returns whether a disruption needs a turn that cannot begin before the planned one has repaired a service. If it
+    /// counted towards `at-once`, the two hosts would wait for each other.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
-        let needs_turn = || {
+        let list_waiting = || {
             self.state
                 .hooks_of(other.host)
-                .any(|(_, participant)| participant.request.is_some())
+                .filter(|(_, participant)| participant.request.is_some())
         };
-        if planned.hook.is_none() || other.is_running() || !needs_turn() {
+        if planned.hook.is_none() || other.is_running() || list_waiting().next().is_none() {
             return false;
         }
 
-        self.state
+        let is_paused_by_loss = other.is_return()
+            && list_waiting()
+                .filter_map(|(group, _)| self.state.participant(planned.host, group))
+                .any(|updated| matches!(updated.watch, Some(Watch::Lost { .. })));
+
+        let has_last_instance = |service: ServicePattern<'a>| {
+            let mut passing = self
+                .list_peers(planned, service)
+                .filter(|peer| peer.instance.health.is_passing())
+                .peekable();
+            passing.peek().is_some() && passing.all(|peer| peer.host == other.host)
+        };
+        let mut failed_services = self
+            .state
             .instances_of(planned.host)
             .filter(|(key, instance)| {
                 instance.health == Health::Failed && planned.affects(key, instance)
             })
-            .filter_map(|(key, _)| ServicePattern::of(key, planned.host))
-            .any(|service| {
-                self.list_peers(planned, service)
-                    .all(|peer| peer.host == other.host || !peer.instance.health.is_passing())
-            })
+            .filter_map(|(key, _)| ServicePattern::of(key, planned.host));
+        is_paused_by_loss || failed_services.any(has_last_instance)
     }
 
     /// Returns a host whose reboot, return or other hook uses up the waiter's `at-once`.
@@ -262,54 +274,61 @@ impl<'a> Safety<'a> {
         planned: &Disruption<'a>,
         others: &[Disruption<'a>],
     ) -> Option<Blocker> {
-        if !Rule::LastInstance.applies() {
-            return None;
-        }
+        self.list_last_instances(planned, others).next()
+    }
 
-        self.list_at_risk(planned).find_map(|(key, instance)| {
-            let service = ServicePattern::of(key, planned.host)?;
-            if instance.declared_redundant == Some(false)
-                || self.find_substitute(planned, key, others).is_some()
-            {
-                return None;
-            }
+    /// Lists all services whose last healthy instance a disruption would take down.
+    pub(super) fn list_last_instances(
+        &self,
+        planned: &Disruption<'a>,
+        others: &[Disruption<'a>],
+    ) -> impl Iterator<Item = Blocker> {
+        self.list_at_risk(planned)
+            .filter_map(move |(key, instance)| {
+                let service = ServicePattern::of(key, planned.host)?;
+                if !Rule::LastInstance.applies()
+                    || instance.declared_redundant == Some(false)
+                    || self.find_substitute(planned, key, others).is_some()
+                {
+                    return None;
+                }
 
-            // Name the peer that is likely to be back first.
-            let peers = self
-                .list_peers(planned, service)
-                .filter(|peer| peer.instance.health.is_remembered());
-            let peers = peers.filter(|peer| {
-                peer.key != key
-                    || !peer.instance.health.is_passing()
-                    || others.iter().any(|other| other.host == peer.host)
-            });
-            let (peer, disruption) = peers
-                .map(|peer| {
-                    (
-                        peer,
-                        others.iter().rfind(|other| {
-                            self.takes_out(other, &peer, planned)
-                                || other.host == peer.host && other.is_return()
-                        }),
-                    )
+                // Name the peer that is likely to be back first.
+                let peers = self
+                    .list_peers(planned, service)
+                    .filter(|peer| peer.instance.health.is_remembered());
+                let peers = peers.filter(|peer| {
+                    peer.key != key
+                        || !peer.instance.health.is_passing()
+                        || others.iter().any(|other| other.host == peer.host)
+                });
+                let (peer, disruption) = peers
+                    .map(|peer| {
+                        (
+                            peer,
+                            others.iter().rfind(|other| {
+                                self.takes_out(other, &peer, planned)
+                                    || other.host == peer.host && other.is_return()
+                            }),
+                        )
+                    })
+                    .max_by_key(|(peer, disruption)| {
+                        let is_temporary =
+                            disruption.is_some_and(|other| other.is_running() || other.is_return());
+                        (
+                            is_temporary,
+                            peer.instance.health.is_announced(),
+                            peer.instance.health != Health::Silent,
+                        )
+                    })?;
+
+                Some(Blocker::LastInstance {
+                    service: service.name(),
+                    host: peer.host.to_owned(),
+                    health: peer.instance.health,
+                    cause: disruption.map(Disruption::cause),
                 })
-                .max_by_key(|(peer, disruption)| {
-                    let is_temporary =
-                        disruption.is_some_and(|other| other.is_running() || other.is_return());
-                    (
-                        is_temporary,
-                        peer.instance.health.is_announced(),
-                        peer.instance.health != Health::Silent,
-                    )
-                })?;
-
-            Some(Blocker::LastInstance {
-                service: service.name(),
-                host: peer.host.to_owned(),
-                health: peer.instance.health,
-                cause: disruption.map(Disruption::cause),
             })
-        })
     }
 
     /// Returns a follower that would not notice the withdrawal of a healthy instance.
@@ -376,6 +395,7 @@ impl<'a> Safety<'a> {
             peer.instance.health == Health::Healthy
                 && peer.instance.declared_redundant != Some(false)
                 && !self.state.is_drained(peer.host)
+                && !self.is_in_first_run(&peer)
                 && !others
                     .iter()
                     .any(|other| self.takes_out(other, &peer, planned))
@@ -402,6 +422,17 @@ impl<'a> Safety<'a> {
         announced.iter().find(is_substitute).cloned()
     }
 
+    /// Returns whether a new host is running a command that affects an instance. It needs no turn for that.
+    fn is_in_first_run(&self, peer: &Member<'a>) -> bool {
+        self.state.hooks_of(peer.host).any(|(_, participant)| {
+            let is_changing =
+                participant.state.phase() == Phase::Changing && participant.request.is_none();
+            is_changing
+                && participant.hook.is_new
+                && participant.hook.affects(peer.key, peer.instance)
+        })
+    }
+
     /// Returns whether a disruption keeps a peer from standing in, even while the peer is announced.
     fn takes_out(
         &self,
@@ -413,16 +444,17 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // A hook that waits for a turn runs no command. Let it stand in for a host that must be repaired too, because otherwise
-        // neither could begin.
+        // Let a host that waits for a turn stand in for one that must be repaired too, because otherwise neither could begin.
+        // Of those two, a broken one goes first, because it may repeat its rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
             && !disruption.is_running();
-        let is_unfinished = planned
-            .hook
-            .is_some_and(|hook| hook.participant.has_turn() || hook.participant.is_broken());
-        if is_waiting && (is_unfinished || self.awaits_repair(disruption, planned)) {
+        let goes_first = planned.hook.is_some_and(|hook| {
+            hook.participant.is_broken()
+                || hook.participant.has_turn() && disruption.kind != DisruptionKind::Broken
+        });
+        if is_waiting && (goes_first || self.awaits_repair(disruption, planned)) {
             return false;
         }
 

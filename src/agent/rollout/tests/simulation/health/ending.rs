@@ -137,8 +137,15 @@ impl World {
 
     /// Switches the database back to a host that cannot learn of its takeover.
     fn return_missed_role(&mut self) {
+        let misses_takeover = |hook: usize| {
+            self.may_miss_takeover(hook)
+                || self.hooks[hook]
+                    .owed
+                    .iter()
+                    .any(|id| self.has_hidden_successor(*id) && self.instances[*id].is_working)
+        };
         let waiting = (0..self.hooks.len())
-            .find(|hook| self.hooks[*hook].turn.is_some() && self.may_miss_takeover(*hook));
+            .find(|hook| self.hooks[*hook].turn.is_some() && misses_takeover(*hook));
         if let Some(hook) = waiting {
             self.primary = self.hooks[hook]
                 .owed

@@ -191,7 +191,9 @@ impl World {
         grant: &Grant,
     ) -> bool {
         let instance = &self.instances[id];
-        if self.hosts[instance.host].release != Release::Current {
+        // The retry of a hook that has never passed needs no turn, and so withdraws nothing.
+        let is_first_run = hook.is_some_and(|hook| self.hooks[hook].good.is_none());
+        if is_first_run || self.hosts[instance.host].release != Release::Current {
             return true;
         }
 
@@ -242,7 +244,7 @@ impl World {
     }
 
     /// Returns whether the database has moved to a host that cannot announce it. That counts as a fault of the other instances.
-    pub(super) fn has_hidden_successor(&self, id: usize) -> bool {
+    pub(crate) fn has_hidden_successor(&self, id: usize) -> bool {
         let is_hidden = |primary: usize| {
             self.is_kept_out(primary)
                 || self.has_quorum() && !self.is_connected(self.instances[primary].host)
@@ -323,6 +325,13 @@ impl World {
         has_no_way_back && hook.is_command_pending || has_rejected
     }
 
+    /// Returns whether a replica may count as a down host, because it was the primary before a reboot at cluster version 5.
+    pub(super) fn may_mistake_replica(&self, id: usize) -> bool {
+        let reboot = self.judge.hosts[self.instances[id].host].reboot.time;
+        self.instances[id].service == Service::Database
+            && (1..=self.judge.records_lost_at).contains(&reboot)
+    }
+
     /// Returns whether a change has passed somewhere. The hook files of different hosts cannot be compared, so any edit that
     /// has passed with the same value stands for all edits.
     pub(super) fn may_count_as_tried(&self, hook: usize) -> bool {
@@ -394,7 +403,8 @@ impl World {
     }
 
     /// Returns whether the observation of an updated host may have ended: something else has taken its service out, or an
-    /// operator has resumed the rollout, or the rollout has ended while the host that now asks was away.
+    /// operator has resumed the rollout, or the rollout has ended while the host that now asks was away or released. It
+    /// does not begin before the updated host has reported its pass.
     pub(super) fn may_have_ended_observation(&self, updated: usize, asking: usize) -> bool {
         let hook = &self.hooks[updated];
         let grant = &self.judge.grants[updated];
@@ -405,8 +415,15 @@ impl World {
         let deployment = &self.deployments[hook.deployment];
         let was_written_before = deployment.history.contains(&grant.config.value);
 
+        let is_unreported = self.cluster.own_records[hook.host]
+            .turns
+            .contains(&deployment.group);
+        let was_left_out = self.judge.hosts[self.hooks[asking].host].dismissed_at > 0;
+
         had_other_turn
             || was_written_before
+            || is_unreported
+            || was_left_out
             || self.judge.deployments[hook.deployment].resumed_at >= grant.time
             || self.is_void(hook.host, grant)
             || self.was_away(hook.host, grant.time)

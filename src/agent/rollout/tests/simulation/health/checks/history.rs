@@ -166,10 +166,9 @@ impl World {
             config,
             was_healthy: !is_unfinished
                 && hook.good.is_some()
-                && self
-                    .list_affected(id)
-                    .iter()
-                    .all(|instance| healthy.contains(instance)),
+                && self.list_affected(id).iter().all(|instance| {
+                    healthy.contains(instance) && !self.may_mistake_replica(*instance)
+                }),
             was_down: self.is_visibly_down(id) && (!is_unfinished || earlier.was_down),
 
             healthy,

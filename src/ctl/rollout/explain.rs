@@ -6,8 +6,6 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::timeout;
 
-use super::blockers::list_waiting_hooks;
-use super::faults::{HostFault, list_host_faults};
 use crate::api::Api;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::to_safe_line;
@@ -223,20 +221,8 @@ fn describe_change(change: &HistoryEntry) -> String {
     )
 }
 
-/// Lists the faults and the waits of a rollout, and the differences between its hosts.
-pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<String> {
-    let mut notes = Vec::from_iter(list_host_faults(rollout).iter().map(HostFault::describe));
-    for waiters in list_waiting_hooks(rollout) {
-        notes.push(waiters.describe(silent));
-    }
-
-    notes.extend(describe_files(rollout));
-    notes.extend(describe_old_agents(rollout));
-    notes
-}
-
 /// Groups the hosts by their hook files, if those differ.
-fn describe_files(rollout: &ListedRollout) -> Option<String> {
+pub(super) fn describe_files(rollout: &ListedRollout) -> Option<String> {
     let mut files: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for host in &rollout.hosts {
         if let Some(file) = &host.file {

@@ -112,7 +112,7 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
     })
 }
 
-/// Returns whether a turn, a reboot, a drain or a failed change explains why a host's instance is missing. A release would
+/// Returns whether a turn, a reboot or a failed change explains why a host's instance is missing. A release would
 /// then also end the protection that those give.
 fn is_changing_or_faulty(overview: &Overview, name: &str) -> bool {
     let is_out = overview.out.iter().any(|out| out.host == name);

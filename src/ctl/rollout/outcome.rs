@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::deadline::WaitDeadline;
 use super::explain::{self, SilentHosts, describe, name_phase, to_line};
 use super::faults::list_unhealthy_instances;
+use super::status::list_notes;
 use super::targets::{WaitTargets, has_halted_by_loss};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, Output};
@@ -97,7 +98,7 @@ impl WaitReport {
                 (!has_host_list || !remedy.is_empty())
                     .then(|| self.describe_host(rollout, host) + &remedy)
             });
-            let notes = notes.chain(explain::list_notes(rollout, &self.silent));
+            let notes = notes.chain(list_notes(rollout, &self.silent));
             lines.extend(notes.map(|note| format!("{}: {note}", describe(&rollout.group))));
         }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::blockers::{list_waiting_hooks, list_waiting_reboots};
 use super::explain::{self, SilentHosts, describe, name_phase, to_line};
-use super::faults::{list_host_faults, list_unhealthy_instances};
+use super::faults::{HostFault, list_host_faults, list_unhealthy_instances};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
@@ -75,6 +75,18 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
     join_lines(&lines)
 }
 
+/// Lists the faults and the waits of a rollout, and the differences between its hosts.
+pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<String> {
+    let mut notes = Vec::from_iter(list_host_faults(rollout).iter().map(HostFault::describe));
+    for waiters in list_waiting_hooks(rollout) {
+        notes.push(waiters.describe(silent));
+    }
+
+    notes.extend(explain::describe_files(rollout));
+    notes.extend(explain::describe_old_agents(rollout));
+    notes
+}
+
 /// Describes the waiting reboots and the unhealthy instances, of all hosts or as far as they concern one.
 fn list_fleet_notes(overview: &Overview, silent: &SilentHosts, host: Option<&str>) -> Vec<String> {
     let reboots = list_waiting_reboots(overview)
@@ -114,7 +126,7 @@ async fn format_rollout(
         ["HOST", "STATE", "INDEX", "APPLIED", "TURN", "REASON"],
         &rows,
     );
-    let mut notes = explain::list_notes(rollout, silent);
+    let mut notes = list_notes(rollout, silent);
     for host in rollout.hosts.iter().filter(|host| host.is_drained) {
         let (name, command) = (
             to_line(&host.name),

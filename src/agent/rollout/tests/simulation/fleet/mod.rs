@@ -32,6 +32,7 @@ enum FleetBug {
 }
 
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "few exist at a time")]
 enum FleetEvent {
     /// A hook takes the result of the action with this number.
     Continue(usize, u64, Finished),

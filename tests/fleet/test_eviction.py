@@ -30,7 +30,11 @@ def test_a_revoked_host_holds_nothing(programs, processes):
     index = set_key(member, 1)
     assert take_step(worker, "ask", index) == "accepted"
     assert take_step(member, "ask", index)["wait"]["kind"] == "busy"
+    assert drain(worker.as_root(), "/v2/self/drain", "reboot", "kernel") == 503, "a reboot waits for the turn"
+    # A broken host keeps its turn, and may reboot.
+    take_step(worker, "failed", index, phase="failed", reason="exit 1")
     assert drain(worker.as_root(), "/v2/self/drain", "reboot", "kernel") == 200
+    assert list_records(member)["rollouts"][0]["hosts"][1]["hasTurn"]
     hold(member, {"a1": "w1", "b2": "w2"})
     assert request(member.as_root(), "PUT", "/v2/hosts/w1/revoked")[0] == 204
     assert (read_lock(member), list_records(member)["drains"]) == ((1, ["b2"]), [])

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::AdmissionPolicy;
 use super::client::send_to_leader;
-use super::coordination::CoordinatorAccess;
+use super::coordinator_access::CoordinatorAccess;
 use super::reports::Reports;
 use super::requests::AdminRequest;
 use crate::cluster::reconfiguration::MemberChange;

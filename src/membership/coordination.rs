@@ -5,21 +5,18 @@
 //! response  a `FleetReply` as JSON
 //! ```
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::Administration;
 use super::admin::Leader;
+use super::coordinator_access::{FleetHandler, FleetReply};
 use crate::cluster::{Member, Refusal};
 use crate::fleet::report::to_json;
-use crate::fleet::rollout::{self, Change, FleetRequest, Response};
+use crate::fleet::rollout::{Change, FleetRequest};
 
 /// The first byte of such a request on an administration link.
 pub(super) const COORDINATE: u8 = 17;
@@ -30,62 +27,8 @@ const REQUEST_BYTES_MAX: usize = 62 << 10;
 /// The interval at which a member that waits for a response checks that the leader is still the same.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The number of requests that a member forwards at a time. Each takes a link, and a changed key makes all hosts ask at once.
-const FORWARDS_MAX: usize = 16;
-
-/// The longest wait behind those requests. A request then fails, and its client repeats it.
+/// The longest wait behind other forwarded requests. A request then fails, and its client repeats it.
 const FORWARD_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// A member's access to its own coordinator, and to that of another leader.
-pub(super) struct CoordinatorAccess {
-    own: OnceLock<FleetHandler>,
-    forwards: Semaphore,
-}
-
-/// A member's coordinator. It fails with a temporary refusal unless the member leads and has a quorum.
-pub(crate) type FleetHandler =
-    Box<dyn Fn(FleetRequest) -> BoxFuture<'static, Result<FleetReply, Refusal>> + Send + Sync>;
-
-/// The coordinator's reply. Refusals are text, so that a member can relay those of a later release.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum FleetReply {
-    Decided {
-        response: Box<Response>,
-        /// Whether the decision has changed the records.
-        has_changed: bool,
-    },
-    /// The request is malformed.
-    Invalid(String),
-    /// The records do not allow the request.
-    Conflict(String),
-    /// This leader cannot decide anything.
-    Unable(String),
-}
-
-impl Default for CoordinatorAccess {
-    fn default() -> Self {
-        Self {
-            own: OnceLock::new(),
-            forwards: Semaphore::new(FORWARDS_MAX),
-        }
-    }
-}
-
-impl From<rollout::Refusal> for FleetReply {
-    fn from(refusal: rollout::Refusal) -> Self {
-        use rollout::Refusal::{InvalidName, InvalidStep, LargeStep, LongReason};
-
-        if matches!(
-            refusal,
-            InvalidName(..) | InvalidStep | LargeStep | LongReason
-        ) {
-            Self::Invalid(refusal.to_string())
-        } else {
-            Self::Conflict(refusal.to_string())
-        }
-    }
-}
 
 impl Administration {
     /// Sets this member's coordinator, for all clones. Only the first call has an effect.

@@ -10,6 +10,7 @@
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
 //! - `enrolment`: the JSON with which hosts are enrolled and listed. `presence`: their check-ins, on the way to the leader.
 //! - `coordination`: requests about rollouts, drains and reboots, on the way to the leader.
+//! - `coordinator_access`: the leader's handler of those requests, and its reply.
 //! - `reports`: the reports of hosts, and their exchange between members.
 //! - [`status`]: the status of one member, and how another member requests it.
 
@@ -19,7 +20,8 @@ pub mod admission_policy;
 pub mod answer;
 pub mod api;
 pub mod client;
-pub(crate) mod coordination;
+mod coordination;
+pub(crate) mod coordinator_access;
 pub(crate) mod enrolment;
 pub mod join;
 pub mod members_file;

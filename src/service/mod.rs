@@ -32,6 +32,7 @@ mod observations;
 mod output;
 pub(crate) mod passwords;
 mod reboot_lock;
+mod record_error;
 pub(crate) mod records;
 mod returns;
 mod rights;

@@ -1,6 +1,6 @@
 //! The reboot lock at a member: its holders in all of locksmith's groups, and the removal of a holder.
 
-use super::records::RecordError;
+use super::record_error::RecordError;
 use super::{Scope, Service, ServiceError};
 use crate::access::Principal;
 use crate::consensus::authorship::find_author_or_member;

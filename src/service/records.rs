@@ -7,10 +7,11 @@ use super::bystanders::is_bystander;
 use super::coordination::Committed;
 use super::names::{OwnHost, fence_copies};
 use super::output::divert_output;
+pub(crate) use super::record_error::RecordError;
 use super::rollout_rights::{
     check_gap, list_visible, may_follow, may_read_all, may_read_drains, to_trust,
 };
-use super::{Refused, Service, unix_time};
+use super::{Service, unix_time};
 use crate::access::Principal;
 use crate::api::Api;
 use crate::fleet::rollout::{
@@ -24,38 +25,6 @@ use crate::store::codec::encode_record_change;
 
 /// The longest time between a change of the drains and the response to those who wait for one.
 const DRAIN_DELAY: Duration = Duration::from_millis(100);
-
-/// The failure of an operation on the records.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum RecordError {
-    #[error("permission denied")]
-    Denied,
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    #[error(
-        "overrides need cluster version 6: upgrade all members, then see etcdctl cluster-version"
-    )]
-    NoCoordinator,
-    /// The coordinator has refused a malformed request.
-    #[error("{0}")]
-    Invalid(String),
-    /// The state of the fleet does not allow the request.
-    #[error("{0}")]
-    Conflict(String),
-    /// The same, but the sender should keep trying.
-    #[error("{0}")]
-    Postponed(String),
-    #[error("cannot free the reboot lock: {0}; repeat the command")]
-    RebootLock(String),
-    #[error("cluster unavailable: {0:?}")]
-    Unavailable(Refused),
-}
-
-impl From<Refused> for RecordError {
-    fn from(refused: Refused) -> Self {
-        Self::Unavailable(refused)
-    }
-}
 
 impl Service {
     /// Returns the rollouts whose keys the caller may read, and for root the drains. Linearizable.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::audit::AdminAction;
 use super::{AlarmChange, ClusterTime, Content, HistoryCommand, Path, Transaction, WallTime, mvcc};
 use crate::access::hosts::HostChange;
 use crate::access::{Author, Change};
@@ -372,6 +371,16 @@ pub(crate) struct FleetDecision {
     pub(crate) update: RecordUpdate,
     /// The record for the history, if the entry has an author.
     pub(crate) action: Option<AdminAction>,
+}
+
+/// An administrative action, which is recorded if its command succeeds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AdminAction {
+    /// Whether it needs less than root.
+    pub(super) is_routine: bool,
+    pub(super) action: String,
+    pub(super) subject: String,
+    pub(super) message: String,
 }
 
 /// The command that raises the cluster version.

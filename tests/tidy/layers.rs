@@ -341,6 +341,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/membership",
     "src/fleet/report",
     "src/client",
+    "src/agent/announce/withhold.rs",
     "src/agent/backups.rs",
     "src/agent/hook",
     "src/agent/reboot/pending.rs",

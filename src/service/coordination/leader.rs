@@ -17,7 +17,7 @@ use crate::fleet::rollout::coordinator::{Coordinator, Decision, Observations};
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{self, Change, FleetRequest, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
-use crate::membership::coordination::FleetReply;
+use crate::membership::coordinator_access::FleetReply;
 use crate::membership::reports::Reports;
 use crate::service::observations::observe_fleet;
 use crate::service::reboot_lock::holds_reboot_lock;

@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use self::leader::LeaderCoordinator;
-use super::records::RecordError;
+use super::record_error::RecordError;
 use super::{Refused, Service};
 use crate::fleet::rollout::{FleetRequest, Response};
 use crate::membership::Administration;
-use crate::membership::coordination::FleetReply;
+use crate::membership::coordinator_access::FleetReply;
 
 /// The time between two requests of a host while a new leader waits for reports.
 const NEW_LEADER_PAUSE: Duration = Duration::from_millis(500);

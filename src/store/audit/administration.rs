@@ -8,21 +8,12 @@ use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{self, Author, Permissions};
 use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
 use crate::fleet::rollout::{self, Cause, FleetRequest, Group};
+pub(super) use crate::store::command::AdminAction;
 use crate::store::mvcc::Operation;
 use crate::store::{Command, CommandId, LogEntry, Store, WallTime};
 
 /// The length at which a subject is cut, in characters.
 const SUBJECT_MAX: usize = 4096;
-
-/// An administrative action, which is recorded if its command succeeds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AdminAction {
-    /// Whether it needs less than root.
-    pub(in crate::store) is_routine: bool,
-    pub(in crate::store) action: String,
-    pub(in crate::store) subject: String,
-    pub(in crate::store) message: String,
-}
 
 impl AdminAction {
     pub(super) fn new(action: &'static str, subject: &str) -> Self {

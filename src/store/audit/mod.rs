@@ -21,7 +21,6 @@ mod record;
 mod tests;
 mod writes;
 
-pub(crate) use administration::AdminAction;
 pub(crate) use command::{HistoryCommand, HistoryOrder};
 pub(super) use log::AuditLog;
 pub(crate) use query::LoggedChange;

@@ -7,7 +7,7 @@ use super::record_fields::{map, optional, put_optional, put_text};
 use super::rule_codec::{put_texts, texts};
 use crate::fleet::rollout::state::{RecordTable, RecordUpdate};
 use crate::store::FleetDecision;
-use crate::store::audit::AdminAction;
+use crate::store::command::AdminAction;
 use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 use crate::store::encoding::kind::STORE_DECISION;
 

@@ -90,7 +90,7 @@ fn each_cluster_version_ignores_the_entries_of_the_other() {
 #[test]
 fn a_decision_and_its_records_have_the_documented_bytes() {
     let recorded = FleetDecision {
-        action: Some(audit::AdminAction {
+        action: Some(command::AdminAction {
             is_routine: false,
             action: "host drain".to_owned(),
             subject: "w1".to_owned(),

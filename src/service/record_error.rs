@@ -1,0 +1,36 @@
+//! The failures of operations on rollouts and drains.
+
+use crate::consensus::Refused;
+use crate::fleet::rollout::Refusal;
+
+/// The failure of an operation on the records.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error("permission denied")]
+    Denied,
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(
+        "overrides need cluster version 6: upgrade all members, then see etcdctl cluster-version"
+    )]
+    NoCoordinator,
+    /// The coordinator has refused a malformed request.
+    #[error("{0}")]
+    Invalid(String),
+    /// The state of the fleet does not allow the request.
+    #[error("{0}")]
+    Conflict(String),
+    /// The same, but the sender should keep trying.
+    #[error("{0}")]
+    Postponed(String),
+    #[error("cannot free the reboot lock: {0}; repeat the command")]
+    RebootLock(String),
+    #[error("cluster unavailable: {0:?}")]
+    Unavailable(Refused),
+}
+
+impl From<Refused> for RecordError {
+    fn from(refused: Refused) -> Self {
+        Self::Unavailable(refused)
+    }
+}

@@ -5,6 +5,7 @@ pub(crate) mod backups;
 pub(crate) mod drain;
 #[doc(hidden)]
 pub mod hook;
+mod inherit;
 pub(crate) mod lock;
 pub(crate) mod reboot;
 mod rollout;

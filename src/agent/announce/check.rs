@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::health::Reason;
 use super::output::LastLine;
-use crate::agent::hook::use_own_api;
+use crate::agent::inherit::use_own_api;
 
 /// The time to wait for the end of a failed check's output. A process that has left the group may keep it open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -21,11 +21,11 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::watch;
 
 use super::environment::Variables;
-use super::inherit::use_own_api;
 use super::open_files::with_original_limit;
 use super::shutdown::{KILL_AFTER, Stage};
 use super::tail::OutputTail;
 use super::user::User;
+use crate::agent::inherit::use_own_api;
 
 /// The exit code that `timeout(1)` returns for a command that took too long.
 const CODE_TIMED_OUT: u8 = 124;

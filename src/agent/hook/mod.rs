@@ -21,7 +21,6 @@ mod elsewhere;
 mod environment;
 mod event;
 mod hold;
-mod inherit;
 mod listing;
 mod lock_file;
 mod lookout;
@@ -43,8 +42,8 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use super::inherit::{DEFAULT_API, export_variables, use_own_api};
 pub use crate::compat::hook_keys::{KEYS, KeyDoc, TEMPLATE_KEYS};
-pub(crate) use inherit::{DEFAULT_API, export_variables, use_own_api};
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::HookKind;
 

@@ -83,6 +83,7 @@ pub mod ctl;
 pub mod discovery;
 mod duration;
 mod environment_file;
+mod escape;
 mod fleet;
 mod grpc;
 #[doc(hidden)]

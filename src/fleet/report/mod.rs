@@ -21,9 +21,9 @@ pub(crate) use self::facts::{
     AnnouncerFacts, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, StopCause,
 };
 use crate::api::Api;
+use crate::escape::escape_controls;
 use crate::fleet::rollout::OUTPUT_BYTES_MAX;
 pub(crate) use crate::fleet::rollout::StepOutput;
-use crate::host::stderr::escape_controls;
 
 /// The path of the view, and of the report of a worker or standby.
 pub(crate) const FLEET_PATH: &str = "/v2/fleet";

@@ -38,9 +38,9 @@ pub(crate) struct HookFacts {
     /// The names in the hook's `services`. Without them, the hook affects every service of its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
-    /// Whether `verify` failed already before the change; see [`TurnTerms::is_degraded`].
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) was_failing: bool,
+    /// Whether `verify` failed already before the change, if it was run then; see [`TurnTerms::is_degraded`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) was_failing: Option<bool>,
 }
 
 /// The last lines that a failed step has printed. They can contain any secret, so members keep them only in memory.
@@ -126,7 +126,7 @@ pub(crate) struct TurnTerms {
     /// The keys of the affected instances whose traffic another instance can take, in the form of `to_service_keys`. Only
     /// these may be withdrawn before the command.
     pub(crate) replaceable: Vec<String>,
-    /// Whether some of the affected services were down before the turn, and others not. The hook then runs `verify` once
+    /// Whether a service that may be unrelated to the hook was down before the turn. The hook then runs `verify` once
     /// before the change, which shows whether its own service is among those that were down.
     pub(crate) is_degraded: bool,
     /// Whether root has allowed this change whatever it takes down, so that a failing follower must not stop it.

@@ -309,7 +309,9 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying);
+        // Limit the return too unless the hook names its services, because it may manage the firewall or the network.
+        let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
+            || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
             return false;
         }

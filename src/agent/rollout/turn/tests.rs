@@ -309,3 +309,14 @@ fn a_rollback_ends_without_its_service_only_if_verify_passes() {
         assert_eq!(host.run(2), Some(expected));
     }
 }
+
+#[test]
+fn a_hook_without_services_rolls_back_a_change_that_keeps_its_host_cut_off() {
+    let mut host = Host::new(plain());
+    host.assert_phase_after(1, TurnPhase::Returning);
+    host.observed.is_cluster_down = true;
+    host.service().announcement = Announcement::Disconnected;
+
+    host.assert_phase_after(600, TurnPhase::Returning);
+    assert!(matches!(host.run(40), Some(TurnEnd::NotBack(_))));
+}

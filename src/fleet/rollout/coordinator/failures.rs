@@ -28,7 +28,7 @@ pub(super) struct FailureReport<'a> {
 pub(super) struct PeerCount {
     /// The number that began to fail at about the given time, or later.
     pub(super) failing: usize,
-    passing: usize,
+    pub(super) passing: usize,
 }
 
 /// The consequence of a failure.
@@ -244,8 +244,9 @@ fn assign_blame(
     {
         let was_down = match turn.availability {
             Availability::Up => false,
-            Availability::Degraded => report.facts.was_failing,
-            Availability::Down => true,
+            Availability::Degraded => report.facts.was_failing == Some(true),
+            // Blame the change if `verify` passed before it, because the hook then manages a service that is not announced.
+            Availability::Down => report.facts.was_failing != Some(false),
         };
         if was_down && Rule::DownHostsFirst.applies() {
             return Blame::Host(SetAside::WasDown);

@@ -156,10 +156,17 @@ impl Coordinator {
         self.timers.set_time(now);
 
         if !self.has_fresh_reports {
+            let is_missing =
+                |host: &String| observed.hosts.get(host).is_none_or(ObservedHost::is_silent);
             let lacks_report = state.hosts.iter().any(|(name, host)| {
                 let is_expected =
                     !host.is_silent && host.instances.values().any(|instance| instance.is_reported);
-                is_expected && observed.hosts.get(name).is_none_or(ObservedHost::is_silent)
+                let mut failing_followers = host
+                    .instances
+                    .values()
+                    .filter_map(|instance| instance.failing_follower.as_ref());
+                is_expected && is_missing(name)
+                    || failing_followers.any(|follower| is_missing(&follower.host))
             });
             self.has_fresh_reports = !lacks_report || now >= self.started + SILENCE;
         }

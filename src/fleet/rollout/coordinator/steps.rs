@@ -340,6 +340,18 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && before.view.content == view.content;
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
+    } else if let Some(Watch::Down {
+        key,
+        was_working: true,
+    }) = &before.watch
+        && !before.has_passed_with(view)
+    {
+        // The new values render the files with which the host lost its service, so count the loss against them too.
+        participant.watch = Some(Watch::Lost {
+            keys: vec![key.clone()],
+            lost: key.clone(),
+            is_shared: false,
+        });
     }
 
     let rollout = state.rollouts.entry(group.clone()).or_default();

@@ -8,7 +8,7 @@ use super::timers::{Timer, Timers};
 use crate::fleet::rollout::state::{
     Availability, FleetState, Health, Participant, SetAside, Watch,
 };
-use crate::fleet::rollout::{Cause, Group};
+use crate::fleet::rollout::{Cause, Group, is_same_service};
 
 /// The time after which a lost service halts the rollout. A service that comes back must stay healthy for as long, so that
 /// one in a crash loop halts it too.
@@ -113,10 +113,13 @@ impl Watched<'_> {
     }
 
     fn look_for_loss(&self, keys: &[String], timers: &mut Timers) -> Option<Watch> {
-        // Stop observing an instance that something else restarts, because a later failure may be due to that.
+        // Stop observing an instance that something else has taken down, because a later failure may be due to that.
         let keys: Vec<String> = keys
             .iter()
-            .filter(|key| !is_taken_out(self.state, self.host, key))
+            .filter(|key| {
+                self.health(key).is_some_and(Health::is_announced)
+                    || !is_taken_out(self.state, self.host, key)
+            })
             .cloned()
             .collect();
 
@@ -148,8 +151,17 @@ impl Watched<'_> {
             return Some(observing);
         }
 
+        // A replica that is promoted stops announcing its former role, so observe its new one instead.
+        if let Some(role) = self.find_new_role(keys) {
+            let kept = keys.iter().filter(|key| *key != lost).cloned();
+            return Some(Watch::Observing {
+                keys: kept.chain([role]).collect(),
+            });
+        }
+
         let is_shared = instance.failing_since.is_some_and(|since| {
-            count_failing_peers(self.state, self.group, (self.host, lost), since).failing > 0
+            let peers = count_failing_peers(self.state, self.group, (self.host, lost), since);
+            peers.failing > 0 && peers.failing >= peers.passing
         });
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
@@ -211,6 +223,24 @@ impl Watched<'_> {
                 .state
                 .hooks_of(self.host)
                 .any(|(_, participant)| participant.is_running())
+    }
+
+    /// Returns the key of a service that the host has taken over from another one since its observation began.
+    fn find_new_role(&self, observed: &[String]) -> Option<String> {
+        let has_predecessor = |key: &String| {
+            let mut instances = self
+                .state
+                .hosts
+                .values()
+                .flat_map(|record| &record.instances);
+            instances.any(|(other, instance)| {
+                instance.health == Health::TakenOver && is_same_service(key, self.host, other)
+            })
+        };
+
+        self.list_passing()
+            .into_iter()
+            .find(|key| !observed.contains(key) && has_predecessor(key))
     }
 
     fn list_passing(&self) -> Vec<String> {

@@ -15,7 +15,7 @@ const B_IS_SILENT: &str = "b is silent, and no other instance of /services/web i
 const A_HAS_LOST: &str = "a has lost /services/web/a since it applied the change";
 
 /// Returns hosts that have served together for a while.
-fn backends(hosts: &'static str) -> Site {
+pub(super) fn backends(hosts: &'static str) -> Site {
     let mut site = Site::new(6, hosts);
     for host in hosts.split(' ') {
         site.report(host, Announced);

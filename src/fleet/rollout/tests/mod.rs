@@ -1,5 +1,6 @@
 //! The rules, case by case. A case runs against every cluster version that it applies to.
 
+mod blame;
 mod halts;
 mod health;
 mod queue;

@@ -58,7 +58,7 @@ pub(super) struct TurnContext {
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<(&'static str, String)>,
     /// Whether `verify` failed already before the last change, on a host that had lost some of its services.
-    was_failing: bool,
+    was_failing: Option<bool>,
     /// The halted rendering, while a new host applies the last state that passed instead.
     pub(super) deferred: Option<Prepared>,
     /// Whether that state could not be read.
@@ -139,8 +139,11 @@ impl Guard {
 
         // Keep the result from before the first attempt, which may itself have broken the service.
         if !self.attempt.record.is_command_pending {
-            self.turn.was_failing =
-                terms.granted.is_degraded && self.attempt.probe_service().await == Some(false);
+            self.turn.was_failing = if terms.granted.is_degraded {
+                self.attempt.probe_service().await.map(|passes| !passes)
+            } else {
+                None
+            };
         }
 
         let group = self

@@ -134,7 +134,11 @@ impl<'a> Queue<'a> {
             .map(|(key, _)| key.clone());
         Some(TurnTerms {
             replaceable: replaceable.collect(),
-            is_degraded: participant.state.turn()?.availability == Availability::Degraded,
+            is_degraded: match participant.state.turn()?.availability {
+                Availability::Up => false,
+                Availability::Degraded => true,
+                Availability::Down => participant.hook.services.is_none(),
+            },
             is_overridden: participant.is_overridden(&participant.view),
         })
     }

@@ -24,7 +24,7 @@ pub(super) struct Hook {
     /// The instances that were announced before the unfinished change, and must return.
     pub(super) owed: Vec<usize>,
     /// Whether `verify` failed already before that change.
-    pub(super) was_failing: bool,
+    pub(super) was_failing: Option<bool>,
     /// Whether the command of a failed rollback has succeeded.
     pub(super) has_run_rollback: bool,
     pub(super) is_restart_queued: bool,

@@ -57,7 +57,7 @@ impl World {
         if !self.hooks[id].is_command_pending {
             let has_verify = self.deployments[self.hooks[id].deployment].has_verify;
             self.hooks[id].was_failing =
-                self.read_terms(id).is_degraded && has_verify && !self.passes_verify(id);
+                (self.read_terms(id).is_degraded && has_verify).then(|| !self.passes_verify(id));
         }
 
         self.hooks[id].has_run_rollback = false;

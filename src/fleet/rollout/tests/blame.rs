@@ -1,0 +1,110 @@
+//! Failures that coincide with other events: which of them count against a change, from cluster version 6 on.
+
+use super::health::backends;
+use super::site::*;
+use crate::fleet::rollout::coordinator::AnnouncerState::{Announced, Down};
+use crate::fleet::rollout::coordinator::{AnnouncerState, Coordinator, ObservedService};
+use crate::fleet::rollout::state::FollowerName;
+
+/// Sets the state of a second announcer of a host, whose service only one host has at a time.
+fn report_primary(site: &mut Site, host: &str, state: AnnouncerState) {
+    let key = format!("services/primary/{host}");
+    if state == Announced {
+        site.announced.insert("primary", key.clone());
+    }
+
+    let services = &mut site.reports.get_mut(host).expect("a report").services;
+    services.truncate(1);
+    services.push(ObservedService {
+        key,
+        state,
+        ..ObservedService::default()
+    });
+    site.wait(1);
+}
+
+#[test]
+fn a_failed_announcer_does_not_excuse_a_verify_that_passed_before_the_change() {
+    for (was_failing, halts) in [(Some(false), true), (Some(true), false), (None, false)] {
+        let mut site = backends("a b");
+        site.report("a", Down);
+        site.facts.was_failing = was_failing;
+        site.fail("a", 2, Phase::RolledBack);
+        assert_eq!(site.is_halted(), halts, "{was_failing:?}");
+    }
+}
+
+#[test]
+fn other_values_that_render_the_same_files_do_not_spread_a_loss() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.report("a", Down);
+    site.wait(30);
+    assert_eq!(site.ask("b", 3), "a goes first");
+
+    let view = View {
+        content: "2".to_owned(),
+        ..view(3, "3")
+    };
+    site.send("a", RolloutStep::Applied { view });
+    assert_eq!(
+        site.ask("b", 3),
+        "a has lost /services/web/a since it applied the change"
+    );
+    site.wait(31);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn the_promotion_of_an_updated_replica_is_no_loss() {
+    let mut site = backends("a b c");
+    report_primary(&mut site, "a", Announced);
+    site.update("b", 2);
+    assert_eq!(site.ask("a", 2), "ok");
+
+    report_primary(&mut site, "a", Down);
+    site.report("b", Down);
+    report_primary(&mut site, "b", Announced);
+    site.pass("a", 2);
+    site.wait(40);
+    assert_eq!(site.ask("c", 2), "ok");
+}
+
+#[test]
+fn a_turn_that_leaves_the_service_up_does_not_end_its_observation() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.update("a/motd", 2);
+    site.report("a", Down);
+    site.wait(30);
+    assert!(site.ask("b", 2).starts_with("the change failed on a"));
+}
+
+#[test]
+fn one_failure_among_many_healthy_hosts_is_no_shared_failure() {
+    let mut site = backends("a b c d");
+    site.update("a", 2);
+    site.report("a", Down);
+    site.report("d", Down);
+    site.wait(30);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn a_new_leader_does_not_take_a_missing_report_for_the_repair_of_a_follower() {
+    let mut site = backends("a b");
+    site.failing_follower = Some(FollowerName {
+        host: "lb".to_owned(),
+        hook: "nginx".to_owned(),
+    });
+    site.wait(1);
+
+    site.failing_follower = None;
+    site.coordinator = Coordinator::default();
+    assert!(
+        site.ask("a", 2)
+            .starts_with("the hook nginx on lb is failing")
+    );
+    site.wait(10);
+    assert_eq!(site.ask("a", 2), "ok");
+}

@@ -53,9 +53,7 @@ pub(super) struct Lease {
     format: u32,
     pub(super) hook: String,
     pub(super) selection: Selection,
-    /// The id of the boot whose monotonic clock `expires_at` refers to.
-    boot: String,
-    /// The deadline in seconds.
+    /// The deadline, in seconds of the monotonic clock.
     expires_at: u64,
 }
 
@@ -186,12 +184,13 @@ impl Lease {
             .custom_flags(flags.bits())
             .open(path)
             .ok()?;
-        if !is_protected(&file.metadata().ok()?) {
+        let metadata = file.metadata().ok()?;
+        if !is_protected(&metadata) || predates_boot(&metadata) {
             return None;
         }
 
         let lease: Self = serde_json::from_reader(BufReader::new(file)).ok()?;
-        if lease.format != FORMAT || lease.boot != read_boot_id() || lease.time_left().is_zero() {
+        if lease.format != FORMAT || lease.time_left().is_zero() {
             return None;
         }
         Some(lease)
@@ -204,7 +203,6 @@ impl LeaseFile {
             format: FORMAT,
             hook: self.hook.clone(),
             selection: self.selection.clone(),
-            boot: read_boot_id(),
             expires_at: read_monotonic_seconds() + LEASE_TTL.as_secs(),
         };
 
@@ -270,9 +268,11 @@ fn is_protected(file: &fs::Metadata) -> bool {
     has_trusted_owner && file.mode() & 0o022 == 0
 }
 
-fn read_boot_id() -> String {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    id.trim().to_owned()
+/// Returns whether a file is older than the monotonic clock. The boot id cannot tell that, because in a container it differs
+/// between units with and without a sandbox.
+fn predates_boot(file: &fs::Metadata) -> bool {
+    let age = file.modified().ok().and_then(|time| time.elapsed().ok());
+    age.is_some_and(|age| age.as_secs() > read_monotonic_seconds())
 }
 
 fn read_monotonic_seconds() -> u64 {
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     /// A hook and an announcer may be of different releases, so a later release must read this.
-    const FORMAT_1: &str = r#"{"format":1,"hook":"web","selection":{"keys":["v3:/a"],"names":["b"]},"boot":"BOOT","expiresAt":9999999999}"#;
+    const FORMAT_1: &str = r#"{"format":1,"hook":"web","selection":{"keys":["v3:/a"],"names":["b"]},"expiresAt":9999999999}"#;
 
     #[test]
     fn only_a_current_lease_that_others_cannot_write_is_in_force() {
@@ -296,19 +296,13 @@ mod tests {
         let directory = root.path().join("leases");
         create_directory(&directory).expect("a directory");
         let list_with = |text: &str, mode| {
-            let text = text.replace("BOOT", &read_boot_id());
             atomic_file::write_unsynced(&directory.join("a.lease"), text.as_bytes(), mode)
                 .expect("a file");
             list_leases(&directory)
         };
 
         assert!(list_with(FORMAT_1, 0o664).is_empty());
-        for (valid, invalid) in [
-            ("BOOT", "earlier"),
-            ("9999999999", "1"),
-            (":1,", ":2,"),
-            ("}", ""),
-        ] {
+        for (valid, invalid) in [("9999999999", "1"), (":1,", ":2,"), ("}", "")] {
             assert!(
                 list_with(&FORMAT_1.replace(valid, invalid), 0o644).is_empty(),
                 "{valid}"

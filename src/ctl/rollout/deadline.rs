@@ -141,7 +141,8 @@ mod tests {
         waiter["blocker"] = json!({"isStuck": is_stuck});
 
         let rollout = json!({"api": "v2", "key": "/a", "hook": "app", "atOnce": 1, "hosts": [host("w1", phase), waiter]});
-        serde_json::from_value(json!({"revision": 1, "drains": [], "rollouts": [rollout]})).unwrap()
+        serde_json::from_value(json!({"revision": 1, "drains": [], "rollouts": [rollout]}))
+            .expect("valid JSON")
     }
 
     fn report(presence: Presence, hook: &str, state: &str) -> [Host; 1] {

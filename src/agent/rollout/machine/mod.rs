@@ -73,6 +73,10 @@ pub(crate) enum Progress {
 
 /// The next thing to do. Each but `Wait` has a method that takes its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "an action is carried out at once, and never stored"
+)]
 pub(crate) enum Action {
     /// Write this durably; then [`Machine::saved`].
     Save(Progress),

@@ -265,7 +265,17 @@ fn assign_blame(
             peers.failing > 0 && peers.passing == 0
         };
         let is_halting_host = rollout.active_halt().is_some_and(|halt| halt.host == host);
-        if !is_halting_host && turn.working.iter().any(fails_everywhere) {
+        let failed_in_turn = state
+            .affected_instances(host, &participant.hook)
+            .filter(|(_, instance)| instance.failing_since > Some(participant.began_at))
+            .map(|(key, _)| key);
+        if !is_halting_host
+            && turn
+                .working
+                .iter()
+                .chain(failed_in_turn)
+                .any(fails_everywhere)
+        {
             return Blame::Host(SetAside::SharedFailure);
         }
     }

@@ -64,7 +64,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
         .values()
         .flat_map(|rollout| rollout.participants.keys());
     for host in BTreeSet::from_iter(before.hosts.keys().chain(participants)) {
-        if !evidence.observed.hosts.contains_key(host) {
+        let report = evidence.observed.hosts.get(host);
+        if report.is_none_or(|report| report.services.is_empty()) {
             learn_from_keys(state, evidence, host);
         }
         observe_silence(state, evidence, host);
@@ -85,6 +86,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 }
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
+    // A fleet that never had a rollout or a drain has no record that could show the migration.
+    let is_first_observation = state.is_migrating || state.revision == 1;
+
     for (host, report) in evidence.observed.hosts {
         for service in report
             .services
@@ -93,7 +97,7 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
         {
             if !report.is_silent() && evidence.is_announced(&service.key) {
                 remember(state, host, &service.key, ServiceInstance::default());
-            } else if report.is_silent() && state.is_migrating {
+            } else if report.is_silent() && is_first_observation {
                 // The host died before the coordinator existed. Assume redundancy, because a needless wait is the lesser harm.
                 let instance = ServiceInstance {
                     health: Health::Silent,
@@ -106,7 +110,7 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
     }
 }
 
-/// Remembers the keys `/services/NAME/HOST` of a host that takes part in a rollout and sends no reports.
+/// Remembers the keys `/services/NAME/HOST` of a host that reports no announcer, for example because its daemon has no socket.
 fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_trusted = state
         .hooks_of(host)

@@ -12,7 +12,7 @@ use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
 
 /// The assumed time between two checks of an announcer that does not report it. That is the default interval and timeout.
-const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
+pub(super) const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
 
 /// The time that the result of a check may take to appear in its host's report.
 const REPORT_DELAY: Duration = Duration::from_millis(500);

@@ -338,6 +338,11 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
 
     let has_changed = matches!(before.state, ParticipantState::Changing { .. })
         && before.view.content == view.content;
+    let had_halted_values = state.rollouts.get(group).is_some_and(|rollout| {
+        rollout
+            .halts()
+            .any(|halt| before.has_passed_with(&halt.view))
+    });
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
     } else if let Some(Watch::Down {
@@ -345,6 +350,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         was_working: true,
     }) = &before.watch
         && !before.has_passed_with(view)
+        && had_halted_values
     {
         // The new values render the files with which the host lost its service, so count the loss against them too.
         participant.watch = Some(Watch::Lost {

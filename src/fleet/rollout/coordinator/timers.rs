@@ -22,6 +22,8 @@ pub(super) enum Timer {
     Lost(Group, String),
     /// The service that an updated host had lost is healthy again.
     Recovered(Group, String),
+    /// An updated host announces a service that it has taken over, beside all those that it had before.
+    NewRole(Group, String),
     /// The health of an updated host is not known.
     Uncertain(Group, String),
     /// A host is set aside while its services are down.

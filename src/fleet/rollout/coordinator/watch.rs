@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::failures::{count_failing_peers, record_lost_service};
-use super::observations::Evidence;
+use super::observations::{Evidence, ObservedHost};
+use super::redundancy::ASSUMED_CHECK_PERIOD;
 use super::timers::{Timer, Timers};
 use crate::fleet::rollout::state::{
     Availability, FleetState, Health, Participant, SetAside, Watch,
@@ -26,6 +27,7 @@ struct Watched<'a> {
     group: &'a Group,
     host: &'a str,
     participant: &'a Participant,
+    report: Option<&'a ObservedHost>,
 }
 
 /// Advances the observation of every updated host, and lets hosts that were set aside try again.
@@ -39,6 +41,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 group,
                 host,
                 participant,
+                report: evidence.observed.hosts.get(host),
             };
             if watched.is_retry_due(timers) {
                 state.update_hooks(host, Some(group), Participant::allow_retry);
@@ -92,7 +95,12 @@ fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
     };
     state.is_drained(host)
         || state.hooks_of(host).any(|(_, participant)| {
-            participant.is_running() && participant.hook.affects(key, instance)
+            let has_broken_it = participant.is_broken()
+                && participant
+                    .state
+                    .turn()
+                    .is_some_and(|turn| turn.working.iter().any(|working| working == key));
+            has_broken_it || participant.is_running() && participant.hook.affects(key, instance)
         })
 }
 
@@ -114,7 +122,7 @@ impl Watched<'_> {
 
     fn look_for_loss(&self, keys: &[String], timers: &mut Timers) -> Option<Watch> {
         // Stop observing an instance that something else has taken down, because a later failure may be due to that.
-        let keys: Vec<String> = keys
+        let mut keys: Vec<String> = keys
             .iter()
             .filter(|key| {
                 self.health(key).is_some_and(Health::is_announced)
@@ -133,6 +141,14 @@ impl Watched<'_> {
         let is_uncertain = find_doubt(self.state, self.host, self.participant).is_some();
         if is_uncertain && timers.elapsed(self.timer(Timer::Uncertain)) >= UNCERTAINTY_LIMIT {
             return None;
+        }
+
+        // Once the other services have passed a check beside a new role, that role no longer explains their loss.
+        if let Some(role) = self.find_new_role(&keys)
+            && !is_uncertain
+            && timers.elapsed(self.timer(Timer::NewRole)) > self.longest_check_period()
+        {
+            keys.push(role);
         }
         Some(Watch::Observing { keys })
     }
@@ -241,6 +257,14 @@ impl Watched<'_> {
         self.list_passing()
             .into_iter()
             .find(|key| !observed.contains(key) && has_predecessor(key))
+    }
+
+    fn longest_check_period(&self) -> Duration {
+        let services = self.report.into_iter().flat_map(|report| &report.services);
+        services
+            .filter_map(|service| service.check_period)
+            .max()
+            .unwrap_or(ASSUMED_CHECK_PERIOD)
     }
 
     fn list_passing(&self) -> Vec<String> {

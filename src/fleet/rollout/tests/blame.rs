@@ -3,7 +3,9 @@
 use super::health::backends;
 use super::site::*;
 use crate::fleet::rollout::coordinator::AnnouncerState::{Announced, Down};
-use crate::fleet::rollout::coordinator::{AnnouncerState, Coordinator, ObservedService};
+use crate::fleet::rollout::coordinator::{
+    AnnouncerState, Coordinator, ObservedHost, ObservedService,
+};
 use crate::fleet::rollout::state::FollowerName;
 
 /// Sets the state of a second announcer of a host, whose service only one host has at a time.
@@ -107,4 +109,87 @@ fn a_new_leader_does_not_take_a_missing_report_for_the_repair_of_a_follower() {
     );
     site.wait(10);
     assert_eq!(site.ask("a", 2), "ok");
+}
+
+#[test]
+fn a_role_that_has_run_beside_a_service_does_not_excuse_its_loss() {
+    let mut site = backends("a b c");
+    report_primary(&mut site, "a", Announced);
+    site.update("b", 2);
+    report_primary(&mut site, "a", Down);
+    report_primary(&mut site, "b", Announced);
+    site.wait(5);
+
+    site.announced.remove("b");
+    site.reports.get_mut("b").expect("a report").services[0].state = Down;
+    site.wait(31);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn a_loss_that_an_operator_has_accepted_halts_no_later_change() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.report("a", Down);
+    site.wait(30);
+    site.resume(site.revision());
+
+    let view = View {
+        content: "2".to_owned(),
+        ..view(3, "3")
+    };
+    site.send("a", RolloutStep::Applied { view });
+    site.wait(40);
+    assert_eq!(site.ask("b", 3), "ok");
+}
+
+#[test]
+fn a_service_that_another_hook_has_broken_is_no_loss() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.fail("a/cert", 2, Phase::Failed);
+    site.report("a", Down);
+    site.wait(40);
+    assert_eq!(site.ask("b", 2), "ok");
+}
+
+#[test]
+fn a_broken_host_that_is_announced_does_not_wait_for_a_turn_that_waits_for_it() {
+    let mut site = backends("a b");
+    site.report("a", Down);
+    site.fail("a", 2, Phase::Failed);
+    site.report("b", Down);
+    assert_eq!(site.ask("b", 2), "ok");
+    site.report("a", Announced);
+    site.report("b", Announced);
+
+    let correction = ask(view(3, "3"), Condition::Unfinished);
+    assert!(
+        site.send("b", correction.clone())
+            .starts_with("a is broken")
+    );
+    assert_eq!(site.send("a", correction), "ok");
+}
+
+#[test]
+fn a_host_that_died_before_the_upgrade_counts_also_without_any_record() {
+    let mut site = Site::new(5, "");
+    site.report("a", Announced);
+    site.report("b", Announced);
+    site.switch_off("b");
+    site.raise_version();
+    assert!(site.reboot("a").starts_with("b is silent"));
+}
+
+#[test]
+fn announcers_that_cannot_reach_their_daemon_are_known_by_their_keys() {
+    let mut site = Site::new(6, "a b");
+    for host in ["a", "b"] {
+        site.reports
+            .insert(host.to_owned(), ObservedHost::default());
+        site.announce(host, "web");
+    }
+    site.wait(30);
+    site.switch_off("b");
+    assert!(site.ask("a", 2).starts_with("b is silent"));
 }

@@ -2,8 +2,8 @@
 
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::state::{
-    Availability, FleetState, HostRecord, Participant, Priority, Rollout, ServiceInstance, Ticket,
-    Watch,
+    Availability, FleetState, HostRecord, Participant, Priority, Rollout, ServiceInstance,
+    SetAside, Ticket, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, OutCause, Phase};
 
@@ -92,6 +92,14 @@ impl<'a> Disruption<'a> {
             self.kind,
             DisruptionKind::RunningTurn | DisruptionKind::Rebooting
         )
+    }
+
+    /// Returns whether a change has failed on a host that was already down. The hook has not broken that host.
+    pub(super) fn is_failed_repair(&self) -> bool {
+        self.kind == DisruptionKind::Broken
+            && self
+                .hook
+                .is_some_and(|hook| hook.participant.set_aside() == Some(SetAside::WasDown))
     }
 
     pub(super) fn is_return(&self) -> bool {

@@ -10,7 +10,7 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
-    FleetState, Health, Redundancy, Rollout, ServiceInstance, Watch,
+    FleetState, Health, Participant, Redundancy, Rollout, ServiceInstance, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
@@ -126,10 +126,19 @@ impl<'a> Safety<'a> {
                 .filter_map(|(group, _)| self.state.participant(planned.host, group))
                 .any(|updated| matches!(updated.watch, Some(Watch::Lost { .. })));
 
+        // Count a broken host's instance as failed even while it is announced, because it cannot stand in for another one.
+        let is_broken = |host: &str| {
+            let participant = planned
+                .group()
+                .and_then(|group| self.state.participant(host, group));
+            other.kind == DisruptionKind::PausedTurn
+                && participant.is_some_and(Participant::is_broken)
+        };
         let has_last_instance = |service: ServicePattern<'a>| {
             let mut passing = self
                 .list_peers(planned, service)
                 .filter(|peer| peer.instance.health.is_passing())
+                .filter(|peer| peer.host == other.host || !is_broken(peer.host))
                 .peekable();
             passing.peek().is_some() && passing.all(|peer| peer.host == other.host)
         };
@@ -137,7 +146,8 @@ impl<'a> Safety<'a> {
             .state
             .instances_of(planned.host)
             .filter(|(key, instance)| {
-                instance.health == Health::Failed && planned.affects(key, instance)
+                let has_failed = instance.health == Health::Failed || is_broken(planned.host);
+                has_failed && planned.affects(key, instance)
             })
             .filter_map(|(key, _)| ServicePattern::of(key, planned.host));
         is_paused_by_loss || failed_services.any(has_last_instance)
@@ -326,7 +336,11 @@ impl<'a> Safety<'a> {
                     service: service.name(),
                     host: peer.host.to_owned(),
                     health: peer.instance.health,
-                    cause: disruption.map(Disruption::cause),
+                    cause: disruption
+                        .filter(|other| {
+                            peer.instance.health != Health::Failed || !other.is_failed_repair()
+                        })
+                        .map(Disruption::cause),
                 })
             })
     }
@@ -395,7 +409,7 @@ impl<'a> Safety<'a> {
             peer.instance.health == Health::Healthy
                 && peer.instance.declared_redundant != Some(false)
                 && !self.state.is_drained(peer.host)
-                && !self.is_in_first_run(&peer)
+                && !self.is_in_first_run(&peer, planned)
                 && !others
                     .iter()
                     .any(|other| self.takes_out(other, &peer, planned))
@@ -422,11 +436,12 @@ impl<'a> Safety<'a> {
         announced.iter().find(is_substitute).cloned()
     }
 
-    /// Returns whether a new host is running a command that affects an instance. It needs no turn for that.
-    fn is_in_first_run(&self, peer: &Member<'a>) -> bool {
-        self.state.hooks_of(peer.host).any(|(_, participant)| {
-            let is_changing =
-                participant.state.phase() == Phase::Changing && participant.request.is_none();
+    /// Returns whether a new host is running a command that affects an instance, or is about to repeat it. It needs no turn for that.
+    fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
+        self.state.hooks_of(peer.host).any(|(group, participant)| {
+            let will_retry = participant.is_broken() && planned.group() == Some(group);
+            let is_changing = (participant.state.phase() == Phase::Changing || will_retry)
+                && participant.request.is_none();
             is_changing
                 && participant.hook.is_new
                 && participant.hook.affects(peer.key, peer.instance)

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use self::remaining::{DrainRemainder, WithdrawalWatch};
 use super::security::auth::{self, print_done};
 use super::session::Session;
-use super::{Exit, GlobalOptions, args, session};
+use super::{Exit, GlobalOptions, Output, args, session};
 use crate::agent::drain::DrainWatch;
 use crate::agent::reboot::describe_wait;
 use crate::client::Fault;
@@ -108,22 +108,48 @@ impl OperatorDrain<'_> {
             ),
         };
 
-        self.request().await?;
+        let harm = self.request().await?;
+        let done = self.add_warnings(done, harm);
         let watch = WithdrawalWatch::new(&self.session.client, name);
-        let left = watch.wait(patience, self.is_forced).await.map_err(|exit| {
-            Exit::refused(format!(
-                "{done}, but its keys cannot be checked: {}",
-                exit.reason()
-            ))
-        })?;
+        let left = watch
+            .wait(patience, self.is_forced, |cause| self.show_wait(cause))
+            .await
+            .map_err(|exit| {
+                Exit::refused(format!(
+                    "{done}, but its keys cannot be checked: {}",
+                    exit.reason()
+                ))
+            })?;
 
         let message = describe_remainder(done, &left)?;
-        self.check_followers(&left)?;
-        Ok(message)
+        Ok(self.add_warnings(message, self.check_followers(&left)?))
     }
 
-    /// Asks for the drain until the cluster accepts it. Fails if the wait would need a repair.
-    async fn request(&self) -> Result<(), Exit> {
+    /// Prints the cause of a wait, unless standard error must hold only JSON.
+    fn show_wait(&self, cause: &str) {
+        if self.session.output != Output::Json {
+            stderr::line(escape_controls(&format!("waiting: {cause}")));
+        }
+    }
+
+    /// Prints warnings at once or, with JSON output, adds them to the command's message. Returns that message.
+    fn add_warnings(
+        &self,
+        mut message: String,
+        warnings: impl IntoIterator<Item = String>,
+    ) -> String {
+        for warning in warnings {
+            if self.session.output == Output::Json {
+                message = format!("{message}; warning: {warning}");
+            } else {
+                stderr::line(escape_controls(&format!("warning: {warning}")));
+            }
+        }
+        message
+    }
+
+    /// Asks for the drain until the cluster accepts it, and returns the harm that it does. Fails if the wait would need a repair.
+    async fn request(&self) -> Result<Option<String>, Exit> {
         let &Self {
             session,
             name,
@@ -140,10 +166,7 @@ impl OperatorDrain<'_> {
             {
                 Ok(response) => {
                     let Verdict::Wait(obstacle) = &response.verdict else {
-                        if let Some(blocker) = &response.blocker {
-                            warn_of_harm(blocker);
-                        }
-                        return Ok(());
+                        return Ok(response.blocker.as_ref().map(describe_harm));
                     };
 
                     let cause = describe_wait(obstacle, response.blocker.as_ref());
@@ -162,15 +185,16 @@ impl OperatorDrain<'_> {
             };
 
             if cause != shown {
-                stderr::line(escape_controls(&format!("waiting: {cause}")));
+                self.show_wait(&cause);
                 shown = cause;
             }
             sleep(RETRY_AFTER).await;
         }
     }
 
-    /// Fails if a follower has missed a withdrawal that it must apply, and warns of the other withdrawals.
-    fn check_followers(&self, left: &DrainRemainder) -> Result<(), Exit> {
+    /// Fails if a follower has missed a withdrawal that it must apply, and returns warnings about the other withdrawals.
+    fn check_followers(&self, left: &DrainRemainder) -> Result<Vec<String>, Exit> {
+        let mut warnings = Vec::new();
         let name = self.name;
         for withdrawal in &left.unconfirmed {
             let fault = withdrawal.describe();
@@ -180,18 +204,17 @@ impl OperatorDrain<'_> {
                     "Host {name} drained, but {fault}; repair that hook and repeat this command, or run {resume}"
                 )));
             }
-            stderr::line(format_args!("warning: {fault}"));
+            warnings.push(fault);
         }
-        Ok(())
+        Ok(warnings)
     }
 }
 
-fn warn_of_harm(blocker: &ListedBlocker) {
-    let warning = match &blocker.consequence {
-        Some(consequence) => format!("warning: this drain {consequence}: {}", blocker.reason),
-        None => format!("warning: {}", blocker.reason),
-    };
-    stderr::line(escape_controls(&warning));
+fn describe_harm(blocker: &ListedBlocker) -> String {
+    match &blocker.consequence {
+        Some(consequence) => format!("this drain {consequence}: {}", blocker.reason),
+        None => blocker.reason.clone(),
+    }
 }
 
 /// Returns the message `done` with the keys and locks that remain. Fails if a running host is still announced.

@@ -17,7 +17,6 @@ use crate::client::{Answer, Client, Error, Get, Node};
 use crate::ctl::Exit;
 use crate::fleet::report::view::{Host, Presence, View};
 use crate::fleet::report::{ANNOUNCED, HOLDING, Item, NOT_RUNNING};
-use crate::host::stderr;
 use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -76,6 +75,7 @@ impl<'a> WithdrawalWatch<'a> {
         mut self,
         patience: Duration,
         is_forced: bool,
+        show_wait: impl Fn(&str),
     ) -> Result<DrainRemainder, Exit> {
         let start = Instant::now();
         let mut gone_since = None;
@@ -93,7 +93,7 @@ impl<'a> WithdrawalWatch<'a> {
                 && withdrawal.follower.is_some()
                 && shown.insert(withdrawal.describe())
             {
-                stderr::line(format_args!("waiting: {}", withdrawal.describe()));
+                show_wait(&withdrawal.describe());
             }
 
             let has_ended = if left.keys.is_empty() {

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::blockers::list_waiting_hooks;
 use super::explain::{SilentHosts, describe, name_phase, to_line};
 use super::targets::WaitTargets;
+use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::state::Health;
 use crate::fleet::rollout::{Group, ListedHost, ListedRollout, Overview, Phase};
 
 const APPLIED: &str = "applied";
@@ -48,6 +50,16 @@ impl WaitProgress {
                     lines.push(format!("{name}: {line}"));
                 } else {
                     lines.push(line);
+                }
+            }
+
+            for host in &rollout.hosts {
+                if is_dead(overview, host) && targets.is_pending(rollout, host) {
+                    let drain = format_host_command("drain", &host.name);
+                    stuck.insert(to_line(&format!(
+                        "{name}: {} is silent; start it or, to finish without it, run {drain}",
+                        host.name
+                    )));
                 }
             }
 
@@ -101,6 +113,15 @@ impl WaitProgress {
         }
         lines
     }
+}
+
+/// Returns whether a host has fallen silent outside of a turn, a reboot and a drain.
+fn is_dead(overview: &Overview, host: &ListedHost) -> bool {
+    let is_silent = overview
+        .instances
+        .iter()
+        .any(|instance| instance.host == host.name && instance.health == Health::Silent.name());
+    is_silent && host.out.is_none() && !host.is_drained
 }
 
 /// Returns a host's step, or none if its record may still be about an earlier change.

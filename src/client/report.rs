@@ -97,7 +97,7 @@ pub(crate) async fn read_own_report(client: &Client) -> io::Result<Report> {
 
 fn unknown_socket() -> io::Error {
     io::Error::other(format!(
-        "the unix socket of this host's etcd is not known: run this as root, or set {SOCKET_VARIABLE} to its absolute path"
+        "the unix socket of this host's etcd is not known: start etcd with -unix-socket and run this as root, or set {SOCKET_VARIABLE} to its absolute path"
     ))
 }
 

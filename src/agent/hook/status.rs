@@ -51,6 +51,9 @@ pub(crate) struct HookStatus {
     pub(crate) unreadable: Option<String>,
     /// The warning that it has no keys, while the other keyspace or spelling has some.
     pub(crate) elsewhere: Option<String>,
+    /// The warnings about the names in `services` that matched nothing in its last turn.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unknown_services: Vec<String>,
     /// The number of its v3 keys that it leaves out because of their names.
     pub(crate) omitted_keys: usize,
     /// When the command that has run longest was started; none if no command runs.
@@ -308,7 +311,12 @@ impl HookStatus {
             parts.push(format!("running {} s", now.saturating_sub(since)));
         }
         parts.extend(self.unreadable.clone());
-        parts.extend(self.elsewhere.iter().map(|text| format!("warning: {text}")));
+        parts.extend(
+            self.elsewhere
+                .iter()
+                .chain(&self.unknown_services)
+                .map(|text| format!("warning: {text}")),
+        );
         if self.omitted_keys > 0 {
             parts.push(counted(self.omitted_keys, "key omitted", "keys omitted"));
         }
@@ -346,10 +354,11 @@ impl std::fmt::Display for Failing {
 pub(crate) fn to_items(hooks: &Statuses) -> Items {
     let to_item = |(name, hook): (&String, &HookStatus)| {
         let condition = hook.condition();
-        let least = hook
-            .elsewhere
-            .as_ref()
-            .map_or(Level::Ok, |_| Level::Warning);
+        let least = if hook.elsewhere.is_some() || !hook.unknown_services.is_empty() {
+            Level::Warning
+        } else {
+            Level::Ok
+        };
         let item = if hook.is_dead() {
             Item::new(name, DEAD, Level::Problem)
         } else if hook.is_starting(now()) {

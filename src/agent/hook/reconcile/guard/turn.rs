@@ -179,8 +179,13 @@ impl Guard {
         };
 
         let announcers = &report.items.services;
-        for warning in warn_of_unknown_names(plan.named_services(), announcers).await {
+        let warnings = warn_of_unknown_names(plan.named_services(), announcers).await;
+        for warning in &warnings {
             self.print(&format!("warning: {warning}"));
+        }
+        // Show them in `doctor` too, because a misspelt name leaves an announced service unprotected.
+        if !announcers.is_empty() {
+            self.update(|status| status.unknown_services = warnings);
         }
 
         let services = &mut self.attempt.record.services;

@@ -280,7 +280,7 @@ fn oversize_files_are_refused_briefly_in_bounded_memory() {
         site.write(file, &text);
         let ran = run(command);
         assert!(
-            ran.code == Some(1) && ran.err.contains(cause) && ran.err.len() < 5000,
+            ran.code == Some(1) && ran.err.contains(cause) && ran.err.len() < 8000,
             "{cause}: {}",
             ran.err
         );

@@ -185,7 +185,8 @@ def test_users_are_restored_and_not_imported(etcd, member, programs, upstream, f
     etcd.gateway.call("auth/role/add", {"name": "web"})
     etcd.gateway.call("auth/user/add", {"name": "al\x1bice", "password": "a"})
     etcd.cluster.enable_access_control()
-    run(*save, "--user", ":".join(ROOT))
+    # The login counts towards the dial timeout, and etcd can need seconds for a password on a busy host.
+    run(*save, "--user", ":".join(ROOT), "--dial-timeout=30s")
     status = json.loads(run(ours, "-o", "json", "snapshot", "status", file))["etcd"]
     assert (status["users"], status["roles"], status["authEnabled"]) == (2, 1, True)
 

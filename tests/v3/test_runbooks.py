@@ -76,7 +76,8 @@ def start_until(member, text):
 def start_failing(member):
     member.start()
     assert member.process.wait(TIMEOUT) == DATA_ERROR
-    return member.read_log().splitlines()[-1]
+    # Take the last error, because a running member of the same name writes to the same log.
+    return [line for line in member.read_log().splitlines() if " ERROR " in line][-1]
 
 
 def read_header(member):

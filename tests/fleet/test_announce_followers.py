@@ -135,6 +135,16 @@ def test_the_last_instance_is_drained_with_a_warning_although_the_balancer_keeps
     assert "warning: the failing hook app on n1" in draining.log()
 
 
+def test_a_drain_with_json_output_has_its_warning_in_the_result(machines):
+    n1 = machines[0]
+    serve(machines)
+    n1.host.ctl("host", "drain", "w1")
+
+    draining = n1.start("-o", "json", "host", "drain", "w2")
+    assert draining.wait(TIMEOUT) == 0
+    assert "warning: this drain takes down the last healthy instance" in json.loads(draining.log())["message"]
+
+
 def test_a_drain_waits_for_the_turn_of_the_other_instance(machines):
     n1, w1, w2 = machines
     serve(machines)

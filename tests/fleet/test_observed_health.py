@@ -24,6 +24,7 @@ def test_the_peer_of_a_dead_host_restarts_only_after_an_override(programs, proce
     site.start_apply("second")
     site.wait_for_blocker(last, "last-instance", "second")
     wait_for(lambda: "rollout override" in processes.read_log("apply"), "the running wait prints the advice")
+    wait_for(lambda: "run etcdctl host drain w2" in processes.read_log("apply"), "it says how to finish without the dead host")
 
     cause = "w1 waits: w2 is silent, and no other instance of /services/web"
     doctor = site.attempt("doctor")

@@ -286,3 +286,4 @@ def test_a_name_that_matches_nothing_gets_a_warning(site):
 
     for text in checked, host.read_log():
         assert text.count("matches no unit or announcer") == 1 and "`services` names wbe" in text, text
+    wait_for(lambda: "`services` names wbe" in site.attempt("doctor").stdout, "doctor warns of the name", interval=0.5)

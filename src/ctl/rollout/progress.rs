@@ -29,7 +29,7 @@ pub(super) struct ProgressUpdate {
     pub(super) has_advanced: bool,
 }
 
-/// What one host is doing.
+/// The current step of one host in a rollout.
 struct HostStep<'a> {
     host: &'a str,
     name: &'static str,

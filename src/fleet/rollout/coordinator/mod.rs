@@ -220,6 +220,7 @@ fn carry_out_change(
             };
             return steps::take_step(state, evidence, &step);
         }
+
         Change::Drain {
             host,
             cause,
@@ -239,6 +240,8 @@ fn carry_out_change(
             return drains::set_drain(state, evidence, &drain);
         }
         Change::Reboot(request) => return drains::request_reboot(state, evidence, request),
+
+        // Carry out an operator's commands at once, because they need no place in the queue.
         Change::Resume { group, seen } => operator::resume(state, group, *seen)?,
         Change::Release { group, host, seen } => {
             state.participant(host, group).ok_or(Refusal::Unknown)?;
@@ -250,8 +253,10 @@ fn carry_out_change(
             let revision = state.next_revision();
             state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
         }
+
         // Ignore what a leader proposes at cluster version 5, because the coordinator observes these events itself.
         Change::Return { .. } | Change::NoteServices { .. } => {}
     }
+
     Ok(Answer::accepted())
 }

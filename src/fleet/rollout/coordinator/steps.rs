@@ -191,6 +191,7 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
     let &Step { group, host, .. } = step;
     match &step.request.step {
         RolloutStep::Applied { view } => record_pass(state, step, view, facts),
+
         RolloutStep::Ask {
             view,
             condition,
@@ -207,6 +208,7 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
             };
             enqueue(state, step, request, *condition);
         }
+
         RolloutStep::Failed {
             view,
             phase,
@@ -226,6 +228,7 @@ fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, fact
                 },
             );
         }
+
         RolloutStep::Unable { view, reason } => {
             state.update_hooks(host, Some(group), |participant| {
                 participant.give_up(view, reason)

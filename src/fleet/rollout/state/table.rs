@@ -225,6 +225,8 @@ impl RecordTable {
 
     fn decode_record(&mut self, record: RecordName, document: &str) -> serde_json::Result<()> {
         let state = &mut self.state;
+
+        // Keep the nested maps of the fleet and of a rollout, because their entries are documents of their own.
         match record {
             RecordName::Fleet => {
                 *state = FleetState {
@@ -237,6 +239,7 @@ impl RecordTable {
             RecordName::Host(host) => {
                 state.hosts.insert(host, serde_json::from_str(document)?);
             }
+
             RecordName::Rollout(group) => {
                 let decoded = serde_json::from_str(document)?;
                 let rollout = state.rollouts.entry(group).or_default();
@@ -255,6 +258,7 @@ impl RecordTable {
                     .insert(host, decoded);
             }
         }
+
         Ok(())
     }
 

@@ -82,6 +82,8 @@ impl Queue<'_> {
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
+
+            // Judge a wait for another host by whether that host is making progress.
             Blocker::LastInstance {
                 host,
                 health,
@@ -94,6 +96,8 @@ impl Queue<'_> {
             }
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
+
+            // Report only a shared loss, because any other one soon ends in a halt or a recovery.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {
@@ -106,6 +110,7 @@ impl Queue<'_> {
                     )
                 })
             }
+
             Blocker::Obstacle(_)
             | Blocker::UnknownRedundancy { .. }
             | Blocker::SetAside(_)

@@ -106,6 +106,7 @@ impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Obstacle(obstacle) => obstacle.fmt(f),
+
             Self::LastInstance {
                 host,
                 cause: Some(_),
@@ -127,6 +128,7 @@ impl fmt::Display for Blocker {
                 f,
                 "{service} has a new instance, and the next health checks show whether the service is redundant"
             ),
+
             Self::Canary { host } => write!(
                 f,
                 "{host} has the turn, and no host has passed this change yet"
@@ -141,6 +143,7 @@ impl fmt::Display for Blocker {
                 "{} after the change",
                 describe_health(host, &format!("/{key}"), *health)
             ),
+
             Self::FailingFollower { follower, key } => write!(
                 f,
                 "the hook {} on {} is failing, and would keep sending traffic to /{key}",

@@ -29,6 +29,8 @@ const SIZE_MAX: u64 = 8 * MIB;
 pub(crate) struct KeysFile {
     /// The keyspace, if the file names one.
     pub(crate) api: Option<Api>,
+    /// Whether the file has `secret: true`, so that no command may print its values.
+    pub(crate) is_secret: bool,
     /// The name under which the cluster records the file as the owner of its keys.
     owner: String,
     /// The prefixes, without a final slash.
@@ -72,6 +74,49 @@ impl KeysFile {
                 .collect(),
             file: self.owner.clone(),
         }
+    }
+
+    /// Returns the keys with their values, sorted.
+    pub(crate) fn values(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.keys
+            .iter()
+            .map(|(key, found)| (key.as_str(), found.value.as_slice()))
+    }
+
+    /// Returns a warning, with its line, for each name that v2 hides from a listing of its prefix.
+    pub(crate) fn list_warnings(&self) -> Vec<(usize, String)> {
+        if self.api == Some(Api::V3) {
+            return Vec::new();
+        }
+
+        // A hidden directory gets one warning, at the first of its keys.
+        let mut lines = BTreeMap::new();
+        for (key, found) in &self.keys {
+            if let Some(hidden) = self.find_hidden_path(key) {
+                let line = lines.entry(hidden).or_insert(found.position.line);
+                *line = found.position.line.min(*line);
+            }
+        }
+
+        let mut warnings = Vec::new();
+        for (path, line) in lines {
+            let text = format!(
+                "{path} is hidden, because its name begins with _: templates skip it, and apply will not remove it \
+                 when it leaves this file; rename it, move it into a `vars` document, or use `api: v3`"
+            );
+            warnings.push((line, text));
+        }
+        warnings.sort();
+        warnings
+    }
+
+    /// Returns a key up to its first name that is below the prefix and begins with `_`.
+    fn find_hidden_path<'k>(&self, key: &'k str) -> Option<&'k str> {
+        let prefix = list_parents(key).find(|path| self.prefixes.contains_key(*path))?;
+        list_parents(key).chain([key]).find(|path| {
+            path.strip_prefix(prefix)
+                .is_some_and(|below| below.contains("/_"))
+        })
     }
 
     /// Returns the line that names a key, or else its prefix.

@@ -12,6 +12,7 @@ use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 use crate::yaml::node::{Located, Node, Value};
 use crate::yaml::read::ScalarTags;
 use crate::yaml::report::{Position, quoted, suggestion};
+use crate::yaml::scalar::parse_bool;
 use crate::yaml::strict::read_strictly;
 
 /// The tags that the YAML reader has applied.
@@ -57,13 +58,17 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
                 let api = node.scalar().and_then(Api::from_name);
                 parser.file.api = Some(api.ok_or(KeysProblem::UnknownApi.at(position))?);
             }
+            "secret" => {
+                let flag = node.scalar().and_then(parse_bool);
+                parser.file.is_secret = flag.ok_or(KeysProblem::InvalidSecret.at(position))?;
+            }
             "keys" => (prefixes, start) = (parser.list_entries(node)?, position),
             _ if name.starts_with("x-") => {}
             _ => {
                 let advice = if name.contains('/') {
                     "; indent a prefix below `keys:`".to_owned()
                 } else {
-                    suggestion(name, ["api", "keys"])
+                    suggestion(name, ["api", "keys", "secret"])
                 };
                 return Err(KeysProblem::UnknownField {
                     name: quoted(name),

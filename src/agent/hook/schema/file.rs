@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::field::{self, Expected, OnFailure, Reader};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{HOOK_KEYS, names};
+use super::settings::{self, FileSettings};
 use super::template::{self, Template, TemplateText};
 use super::turn::{self, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
@@ -55,6 +56,7 @@ pub struct Hook {
     /// Warnings about valid settings that are probably mistakes.
     pub(crate) warnings: Vec<&'static str>,
     pub(crate) turn: TurnSettings,
+    pub(crate) files: FileSettings,
 }
 
 /// The cluster knows a hook's file by the digest of this text. Settings that were added after 0.3.0 appear only if they are
@@ -85,6 +87,7 @@ impl fmt::Debug for Hook {
             wait,
             warnings,
             turn,
+            files,
         } = self;
 
         let mut text = f.debug_struct("Hook");
@@ -113,6 +116,9 @@ impl fmt::Debug for Hook {
 
         if *turn != TurnSettings::default() {
             text.field("turn", turn);
+        }
+        if *files != FileSettings::default() {
+            text.field("files", files);
         }
         text.finish()
     }
@@ -229,6 +235,9 @@ impl fmt::Display for Problem {
                 )
             }
             ProblemKind::MissingKey(name) => write!(f, "required key `{name}` is missing"),
+            ProblemKind::OtherKind(name, State) if settings::NAMES.contains(name) => {
+                write!(f, "`{name}` needs `templates`")
+            }
             ProblemKind::OtherKind(name, State) => {
                 write!(f, "`{name}` needs `templates` or `once: true`")
             }
@@ -349,19 +358,22 @@ impl Fields<'_> {
             Some(node) => self.report("key", field::keys(node, key, is_by_state)),
             None => self.required("key", |_| Ok(Vec::new())),
         };
-        if let (Some(keys), Some(templates), Some(node)) =
+
+        let to_subject = |key: &String| Subject {
+            api,
+            key: key.clone(),
+            recursive,
+        };
+        let subjects: Vec<Subject> = keys.iter().flatten().map(to_subject).collect();
+        if let (Some(_), Some(templates), Some(node)) =
             (&keys, &mut templates, mapping.get("templates"))
         {
-            let subjects = keys.iter().cloned().map(|key| Subject {
-                api,
-                key,
-                recursive,
-            });
             self.report(
                 "templates",
-                template::resolve_keys(templates, node, &Vec::from_iter(subjects)),
+                template::resolve_keys(templates, node, &subjects),
             );
         }
+
         let mut keys = keys.into_iter().flatten();
         let hold: Reader<Duration> = match self.mapping.get("verify") {
             None if is_by_state => field::hold_without_verify,
@@ -401,6 +413,24 @@ impl Fields<'_> {
             wait: self.optional("wait", field::wait).unwrap_or_default(),
             warnings: find_warnings(self.mapping),
             turn: self.read_turn(),
+            files: self.read_file_settings(&subjects),
+        }
+    }
+
+    /// Reads the keys that apply to all templates. `subjects` is empty if `key` was refused.
+    fn read_file_settings(&mut self, subjects: &[Subject]) -> FileSettings {
+        let vars = match self.mapping.get("vars") {
+            Some(node) if !subjects.is_empty() => {
+                self.report("vars", settings::vars(node, subjects))
+            }
+            Some(_) | None => None,
+        };
+
+        FileSettings {
+            is_strict: self.switch("strict", vars.is_some()),
+            vars: vars.unwrap_or_default(),
+            check: self.optional("check", field::command),
+            drift: self.optional("drift", settings::drift).unwrap_or_default(),
         }
     }
 
@@ -443,9 +473,12 @@ impl Fields<'_> {
 
     /// Report the keys that only the other kind of hook takes.
     fn check_kind(&mut self, kind: HookKind) {
-        let others = HOOK_KEYS
-            .iter()
-            .filter(|key| ![Any, kind].contains(&key.of));
+        let has_templates = self.mapping.get("templates").is_some();
+        let others = HOOK_KEYS.iter().filter(|key| {
+            let lacks_templates = settings::NAMES.contains(&key.name) && !has_templates;
+            lacks_templates || ![Any, kind].contains(&key.of)
+        });
+
         for key in others.filter(|key| !["templates", "once"].contains(&key.name)) {
             if let Some(value) = self.mapping.get(key.name) {
                 self.problems.push(Problem {

@@ -74,6 +74,15 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
     default(Events, "concurrency", Number, "1", "Number of commands that may run at once; changes of one key stay in order."),
     example(State, "templates", Templates, "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the \
         command runs once if any file has changed."),
+    example(State, "vars", Texts, "[/services/vars.yml]", "Keys of the hook that hold YAML or JSON documents, whose top-level \
+        names become variables of the templates. A later document overrides an earlier one. A key with ${host}, the name of \
+        the host, may be missing."),
+    example(State, "strict", Switch, "true", "Fail on a type mistake in a template, such as arithmetic on the text of a key \
+        (default: true with vars; otherwise false, which only warns)."),
+    example(State, "check", Command, "[nginx, -t]", "Command that must pass with all new files in place. If it fails, the old \
+        files are restored and the command does not run."),
+    default(State, "drift", Text, "restore", "Action when another program changes a rendered file: restore it and run the \
+        command, or only report the edit and leave it until the rendered file changes."),
     default(State, "once", Switch, "false", "Run the command once for a batch of changes, without the ETCD_WATCH_ variables."),
     example(State, "verify", Command, "[app, --ping]", "Command that must pass after the command; it is repeated for up to \
         verify-timeout."),
@@ -109,6 +118,8 @@ pub(crate) const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     example(State, "inline", Text, "\"{{ get('/motd') }}\"", "Text of the template, instead of source."),
     example(State, "source-key", Text, "/services/app.conf", "One of the hook's keys whose value is the template, instead of \
         source. Whoever may write it controls the file, and can read all keys of the hook."),
+    default(State, "syntax", Text, "jinja", "Dialect of the template: jinja, or ansible for Ansible's whitespace rules, its \
+        #jinja2: header and its way of printing values."),
     example(State, "dest", Text, "/etc/app.conf", "Path of the file to write (required)."),
     example(State, "mode", Mode, "\"0644\"", "Permissions of the file (default: unchanged, or 0644 for a new file)."),
     example(State, "owner", Text, "root:adm", "Owner and group of the file (default: unchanged, or the user who runs the hooks \

@@ -4,5 +4,6 @@ pub(super) mod directory;
 pub(super) mod field;
 pub(super) mod file;
 pub(super) mod keys;
+pub(super) mod settings;
 pub(super) mod template;
 pub(super) mod turn;

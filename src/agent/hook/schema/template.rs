@@ -1,6 +1,7 @@
 //! The schema of `templates` in a hook's file: each renders one file. Pure.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
 use super::field::{self, Expected, Reader, as_str, expected, require};
@@ -14,10 +15,10 @@ const PATH: &str = "{{path}}";
 const SOURCE_KEY: &str = "source-key";
 
 /// The keys of a template, for messages.
-const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `source-key`, and perhaps `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
+const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `source-key`, and perhaps `syntax`, `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
 
 /// A file that is rendered from a template.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Template {
     pub(crate) text: TemplateText,
     /// An absolute path.
@@ -31,6 +32,47 @@ pub(crate) struct Template {
     pub(crate) check_dir: Option<PathBuf>,
     /// Whether missing directories are created.
     pub(crate) creates_dirs: bool,
+    pub(crate) syntax: Syntax,
+}
+
+/// This text is part of the hook's digest, so `syntax`, which 0.3.0 lacks, appears only if it is used.
+impl fmt::Debug for Template {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            text,
+            dest,
+            mode,
+            owner,
+            check,
+            check_dir,
+            creates_dirs,
+            syntax,
+        } = self;
+
+        let mut fields = f.debug_struct("Template");
+        fields
+            .field("text", text)
+            .field("dest", dest)
+            .field("mode", mode)
+            .field("owner", owner)
+            .field("check", check)
+            .field("check_dir", check_dir)
+            .field("creates_dirs", creates_dirs);
+
+        if *syntax != Syntax::default() {
+            fields.field("syntax", syntax);
+        }
+        fields.finish()
+    }
+}
+
+/// The dialect of a template.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Syntax {
+    #[default]
+    Jinja,
+    /// Jinja with Ansible's whitespace rules, its `#jinja2:` header and its way of printing values.
+    Ansible,
 }
 
 /// The source of a template.
@@ -155,7 +197,16 @@ fn template(node: &Node) -> Result<Template, Expected> {
         check: optional(node, "check", check)?,
         check_dir: optional(node, "check-dir", check_dir)?,
         creates_dirs: optional(node, "create-dirs", field::boolean)?.unwrap_or(false),
+        syntax: optional(node, "syntax", syntax)?.unwrap_or_default(),
     })
+}
+
+fn syntax(node: &Node) -> Result<Syntax, Expected> {
+    match as_str(node) {
+        Some("jinja") => Ok(Syntax::Jinja),
+        Some("ansible") => Ok(Syntax::Ansible),
+        _ => expected("jinja or ansible", node),
+    }
 }
 
 fn text(node: &Node) -> Result<TemplateText, Expected> {

@@ -1,0 +1,107 @@
+//! The keys of a hook that apply to all of its templates. Pure.
+
+use super::field::{Expected, as_name, as_str, expected, require};
+use crate::agent::hook::subject::{Subject, is_clean};
+use crate::yaml::node::{Node, Value};
+
+/// The keys that need `templates`.
+pub(super) const NAMES: [&str; 4] = ["vars", "strict", "check", "drift"];
+
+/// The placeholder for the host's name in `vars`.
+const HOST: &str = "${host}";
+
+/// Maximum number of documents in `vars`.
+const VARS_MAX: usize = 64;
+
+/// The values of `vars`, `strict`, `check` and `drift`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FileSettings {
+    /// The documents with variables. A later one overrides an earlier one.
+    pub(crate) vars: Vec<VarsKey>,
+    /// Whether a type mistake in a template is an error.
+    pub(crate) is_strict: bool,
+    /// The command that must pass with all new files in place.
+    pub(crate) check: Option<Vec<String>>,
+    pub(crate) drift: OnDrift,
+}
+
+/// The action when another program changes a rendered file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum OnDrift {
+    /// Write the file again, and run the command.
+    #[default]
+    Restore,
+    /// Leave the file until the hook's own result changes.
+    Report,
+}
+
+/// An item of `vars`: a key as the store spells it, which may contain `${host}`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct VarsKey(String);
+
+impl VarsKey {
+    /// Returns the key with its placeholder.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns whether the key contains `${host}`. Only such a key may be missing.
+    pub(crate) fn is_per_host(&self) -> bool {
+        self.0.contains(HOST)
+    }
+
+    /// Returns the key that a host reads.
+    pub(crate) fn for_host(&self, host: &str) -> String {
+        self.0.replace(HOST, host)
+    }
+}
+
+/// Reads the value of `vars`, which is one key or a list. The hook must watch each key.
+pub(super) fn vars(node: &Node, subjects: &[Subject]) -> Result<Vec<VarsKey>, Expected> {
+    let Value::List(items) = &node.value else {
+        return Ok(vec![vars_key(node, subjects)?]);
+    };
+    if !(1..=VARS_MAX).contains(&items.len()) {
+        return expected("from 1 to 64 keys", node);
+    }
+
+    let mut keys = Vec::new();
+    for item in items {
+        let key = vars_key(item, subjects)?;
+        if keys.contains(&key) {
+            return expected("each key only once", item);
+        }
+        keys.push(key);
+    }
+    Ok(keys)
+}
+
+fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
+    const KEY: &str = "a key that holds a YAML or JSON document, such as /config/web/vars.yml, without //, . or .. in it";
+    const PLAIN: &str = "a key without a pattern, and with no placeholder other than ${host}";
+    const WATCHED: &str = "a key that the hook watches: at or below its `key`, and in v2 without a name that begins with _";
+
+    let text = as_name(node).filter(|text| is_clean(text) && !text.contains(char::is_control));
+    let text = require(text, KEY, node)?;
+
+    let literal = text.replace(HOST, "");
+    if literal.contains(['$', '{', '}', '*']) || literal.contains("%H") {
+        return expected(PLAIN, node);
+    }
+
+    // `key` is never expanded, so the placeholder must come after it.
+    let watched = subjects
+        .iter()
+        .filter(|subject| !subject.key.contains(HOST))
+        .find_map(|subject| subject.api.to_key(text).filter(|key| subject.has_key(key)));
+    require(watched, WATCHED, node).map(VarsKey)
+}
+
+/// Reads the value of `drift`.
+pub(super) fn drift(node: &Node) -> Result<OnDrift, Expected> {
+    match as_str(node) {
+        Some("restore") => Ok(OnDrift::Restore),
+        Some("report") => Ok(OnDrift::Report),
+        _ => expected("restore or report", node),
+    }
+}

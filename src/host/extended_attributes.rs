@@ -45,6 +45,13 @@ impl ExtendedAttributes {
         Ok(Self { values, flags })
     }
 
+    /// Returns only the ACL.
+    pub(crate) fn into_acl(mut self) -> Self {
+        self.values.retain(|name, _| name == ACL);
+        self.flags = 0;
+        self
+    }
+
     /// Sets them on a new file, and removes an ACL that it has only inherited from its directory. An ACL changes the mode.
     pub(crate) fn apply(&self, file: &File) -> io::Result<()> {
         if !self.values.contains_key(ACL) && read_value(file, ACL)?.is_some() {

@@ -223,7 +223,7 @@ impl Service {
 
     fn start(&mut self, name: &str, LoadedHook { hook, plan }: LoadedHook) {
         self.refused.remove(name);
-        for warning in &hook.warnings {
+        for warning in hook.list_warnings() {
             (self.print)(Some(name), &format!("warning: {warning}"));
         }
         let feeds = Rc::clone(&self.feeds);
@@ -232,6 +232,7 @@ impl Service {
             (status.key, status.index, status.held) = (key, None, None);
             status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
+            status.inputs = hook.to_template_inputs();
             if !hook.is_by_state() {
                 status.follower = None;
             }

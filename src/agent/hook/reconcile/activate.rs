@@ -8,10 +8,13 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::apply::{ApplyError, Attempt};
+use super::drift::is_left_alone;
 use super::observer::Observer;
 use super::output::Rendered;
+use super::plan::StatePlan;
 use super::prepare::Prepared;
 use super::process::TurnProcess;
+use super::record::RenderRecord;
 use super::registration::REQUEST_TIMEOUT;
 use crate::agent::announce::withhold::{Selection, is_supported_by};
 use crate::agent::hook::command::Outcome;
@@ -57,6 +60,8 @@ pub(super) struct Activation {
     process: TurnProcess,
     /// The lock that keeps the commands of other rollouts out.
     lock: Option<Lock>,
+    /// The lock that keeps other hooks from putting unchecked files in place until the command has ended.
+    pub(super) service_lock: Option<Lock>,
     /// The last failed run since a success, and its output.
     failure: Option<(Outcome, String)>,
     has_newer_files: bool,
@@ -74,10 +79,11 @@ impl Activation {
         )
     }
 
-    async fn decide(&mut self) -> TurnAction {
+    async fn decide(&mut self, plan: &StatePlan, record: &RenderRecord) -> TurnAction {
         let is_after_command = self.is_after_command();
         if is_after_command {
-            self.look_for_newer_files();
+            self.service_lock = None;
+            self.look_for_newer_files(plan, record);
         }
 
         let mut observed = self.observer.observe(is_after_command).await;
@@ -85,7 +91,7 @@ impl Activation {
         self.turn.next(&observed, Instant::now())
     }
 
-    fn look_for_newer_files(&mut self) {
+    fn look_for_newer_files(&mut self, plan: &StatePlan, record: &RenderRecord) {
         let Some((renderings, digest)) = &mut self.terms.renderings else {
             return;
         };
@@ -94,8 +100,9 @@ impl Activation {
         }
 
         // Keys that are set back render the files that a rollback is verifying.
-        let differ =
-            |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(Rendered::is_in_place);
+        let needs_no_write =
+            |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
+        let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
         self.has_newer_files = renderings
             .borrow_and_update()
             .as_ref()
@@ -122,6 +129,7 @@ impl Attempt {
             observer,
             process: TurnProcess::idle(),
             lock: None,
+            service_lock: None,
             failure: None,
             has_newer_files: false,
             delay: None,
@@ -236,7 +244,7 @@ impl Attempt {
     /// Carries out the turn's actions until the files are to be replaced, or until it ends.
     async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         loop {
-            let action = activation.decide().await;
+            let action = activation.decide(&self.plan, &self.record).await;
             self.log_delay(activation);
             if activation.is_after_command() && !activation.turn.is_withholding() {
                 self.release_services();

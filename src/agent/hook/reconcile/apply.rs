@@ -10,13 +10,16 @@ use tokio::sync::watch;
 
 use super::backup;
 use super::digest::digest;
+use super::drift::is_left_alone;
 use super::good::FileSet;
 use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
 use super::plan::{FilePlan, StatePlan};
 use super::prepare::{PrepareError, Prepared};
 use super::record::{RecordFile, RenderRecord};
+use super::unchecked::{UncheckedFiles, restore_old_files, to_kept_path};
 use crate::agent::announce::withhold::{Selection, Withholding};
 use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::agent::hook::event::state::Lock;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, elsewhere};
@@ -74,6 +77,12 @@ pub(super) struct Change {
     lines: Vec<String>,
     /// Whether the command runs even if nothing differs.
     pub(super) is_forced: bool,
+    /// The files that another program has edited and that `drift: report` leaves, as they were rendered.
+    pub(super) edited: Vec<Rendered>,
+    /// The new files, once they are in place and have passed the hook's check.
+    pub(super) installed: Option<UncheckedFiles>,
+    /// The lock against other hooks of the same service. It follows `installed`, so it is released after the files are restored.
+    pub(super) service_lock: Option<Lock>,
 }
 
 impl Change {
@@ -98,6 +107,9 @@ pub(super) enum ApplyError {
     /// The check of a file, by its path, refused the new one.
     #[error("the check of the new {0} {1}; no file was replaced")]
     Check(String, Outcome),
+    /// The hook's check refused the new files.
+    #[error("the check of the new files {0}; restored the old files, and ran no command")]
+    HookCheck(Outcome),
     /// The command, by its name.
     #[error("{0} {1}")]
     Command(String, Outcome),
@@ -144,7 +156,9 @@ impl ApplyError {
             Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
             Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
-            Self::Check(_, outcome) => format!("check: {}", outcome.summary()),
+            Self::Check(_, outcome) | Self::HookCheck(outcome) => {
+                format!("check: {}", outcome.summary())
+            }
             Self::Command(_, outcome) => outcome.summary(),
             Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
             Self::Interrupted => String::from("interrupted"),
@@ -156,7 +170,7 @@ impl ApplyError {
         let (step, has_output) = match self {
             Self::Prepare(_) | Self::Held(_) => ("template", false),
             Self::Write(_) | Self::Record(..) | Self::Lost(_) => ("write", false),
-            Self::Check(..) => ("check", true),
+            Self::Check(..) | Self::HookCheck(_) => ("check", true),
             Self::Command(..) | Self::Interrupted => ("command", true),
             Self::Verify(..) | Self::Superseded => ("verify", true),
             Self::Relapse(..) => ("hold", true),
@@ -181,6 +195,7 @@ impl ApplyError {
         matches!(
             self,
             Self::Check(_, Outcome::Stopped)
+                | Self::HookCheck(Outcome::Stopped)
                 | Self::Command(_, Outcome::Stopped)
                 | Self::Interrupted
         )
@@ -190,6 +205,7 @@ impl ApplyError {
     pub(super) fn code(&self) -> u8 {
         match self {
             Self::Check(_, outcome)
+            | Self::HookCheck(outcome)
             | Self::Command(_, outcome)
             | Self::Verify(_, outcome)
             | Self::Relapse(_, outcome) => outcome.code(),
@@ -224,9 +240,12 @@ impl Attempt {
             (file.dest.clone(), content)
         });
         let digests: BTreeMap<_, _> = digests.collect();
+
         let plan = Arc::clone(&self.plan);
-        let differing = in_thread(move || write_new(&plan, files)).await?;
-        let Differing { files, new } = differing;
+        let record = self.record.clone();
+        let Differing { files, new, edited } =
+            in_thread(move || write_new(&plan, &record, files)).await?;
+
         let changed = files
             .iter()
             .filter(|(_, difference)| *difference == Difference::Content);
@@ -241,7 +260,8 @@ impl Attempt {
         if is_missing {
             self.protect_foreign(&changed).await?;
         }
-        self.check(&new).await?;
+        self.check_each(&new).await?;
+
         let lines = changed.iter().map(|dest| {
             let path = dest.display();
             if self.record.files.get(*dest) == digests.get(*dest) {
@@ -259,16 +279,28 @@ impl Attempt {
             by_tree,
             digests,
             new,
+            edited,
+            installed: None,
+            service_lock: None,
         })
     }
 
-    /// Renames the new files over the old ones.
+    /// Renames the new files over the old ones, unless the hook's check fails.
     pub(super) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
+        Box::pin(self.check_together(change)).await?;
+        for warning in change.new.iter().flat_map(|file| &file.link_warning) {
+            self.log(&format!("warning: {warning}"));
+        }
+
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // No file has changed, so nothing is to be rolled back.
+        // No file has changed for good, so nothing is to be rolled back.
         let new = new.inspect_err(|_| self.record = before)?;
-        in_thread(move || replace_all(&new)).await?;
+
+        match change.installed.take() {
+            Some(installed) => in_thread(move || installed.commit()).await?,
+            None => in_thread(move || replace_all(&new)).await?,
+        }
         self.written = std::mem::take(&mut change.lines);
         self.record.files = std::mem::take(&mut change.digests);
         Ok(())
@@ -276,19 +308,28 @@ impl Attempt {
 
     /// Saves the backups, and records that the command is pending. Returns the new files.
     async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
-        let (plan, mut new) = (Arc::clone(&self.plan), std::mem::take(&mut change.new));
+        let mut new = std::mem::take(&mut change.new);
         self.select_backups(&mut new);
+
+        let plan = Arc::clone(&self.plan);
+        let is_installed = change.installed.is_some();
         let new = in_thread(move || {
-            // Another program may have removed the old file during the checks.
-            for file in new
-                .iter()
-                .filter(|file| file.is_backed_up && file.old.symlink_metadata().is_ok())
-            {
-                backup::save(&plan, &file.dest, &file.old).map_err(|error| file.error(error))?;
+            for file in new.iter().filter(|file| file.is_backed_up) {
+                let old = if is_installed {
+                    to_kept_path(&file.old)
+                } else {
+                    file.old.to_path_buf()
+                };
+                // Another program may have removed the old file during the checks.
+                if old.symlink_metadata().is_ok() {
+                    backup::save(&plan, &file.dest, &old).map_err(|error| file.error(error))?;
+                }
             }
             Ok(new)
         })
         .await?;
+
+        self.record.forget_replaced(&change.digests);
         self.record.is_command_pending |= change.needs_command();
         if change.is_forced || !change.lines.is_empty() {
             // A process that ends before the command has succeeded runs it at its next start.
@@ -354,30 +395,6 @@ impl Attempt {
         )))
     }
 
-    /// Check the new files with another content.
-    async fn check(&self, new: &[NewFile]) -> Result<(), ApplyError> {
-        for file in new {
-            let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
-            let Some(FilePlan {
-                check: Some(check),
-                check_dir,
-                ..
-            }) = plan
-            else {
-                continue;
-            };
-            let failed = |error| ApplyError::Write(file.error(error));
-            let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
-            let spec = Arc::new(self.plan.check_spec(check, &checked.path));
-            let outcome = self.execute(spec).await;
-            if !outcome.is_success() {
-                return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
-            }
-            file.end_check(checked).map_err(failed)?;
-        }
-        Ok(())
-    }
-
     pub(super) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
         Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
     }
@@ -411,13 +428,29 @@ impl Attempt {
 struct Differing {
     files: Vec<(Rendered, Difference)>,
     new: Vec<NewFile>,
+    /// The files that differ, but that `drift: report` leaves.
+    edited: Vec<Rendered>,
 }
 
-fn write_new(plan: &StatePlan, files: Vec<Rendered>) -> Result<Differing, WriteError> {
+fn write_new(
+    plan: &StatePlan,
+    record: &RenderRecord,
+    files: Vec<Rendered>,
+) -> Result<Differing, WriteError> {
+    // An earlier attempt may have failed to restore them.
+    restore_old_files(plan)?;
     plan.create_directories()?;
+
     let mut differing = Differing::default();
     for file in files {
-        if let Some(difference) = file.difference()? {
+        let Some(difference) = file.difference()? else {
+            continue;
+        };
+
+        if difference == Difference::Content && is_left_alone(plan, record, &file) {
+            file.correct_attributes()?;
+            differing.edited.push(file);
+        } else {
             differing.new.push(file.write_new()?);
             differing.files.push((file, difference));
         }

@@ -11,6 +11,7 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use super::output::{self, NEW};
 use super::plan::StatePlan;
 use super::record::RenderRecord;
+use super::unchecked::restore_old_files;
 use crate::host::atomic_file;
 
 /// The prefix of the backups that releases up to 0.2.0 kept beside the files.
@@ -18,13 +19,15 @@ const OLD: &str = ".etcd-old-";
 
 /// Returns the path of a file's backup. None if that would copy the file from memory to a disk: it may hold a secret.
 pub(super) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
-    let is_in_memory = |file: &Path| {
-        statfs(&file.with_file_name(".")).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
-    };
     let directory = plan.state.with_file_name("backups");
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
     path.as_mut_os_string().push("~");
     (!is_in_memory(dest) || is_in_memory(&plan.state)).then_some(path)
+}
+
+/// Returns whether the directory of a file is on a tmpfs.
+pub(super) fn is_in_memory(file: &Path) -> bool {
+    statfs(&file.with_file_name(".")).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
 }
 
 /// Makes a copy of `source` the backup of `dest`, atomically and durably.
@@ -54,6 +57,15 @@ pub(super) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<(
 /// Clears the directories of a hook's files of what a crash or an earlier release has left. Returns lines for the log.
 pub(super) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<String> {
     let mut lines = Vec::new();
+    match restore_old_files(plan) {
+        Ok(false) => {}
+        Ok(true) => lines.push(String::from(
+            "restored the old files, because the hook ended before it had accepted the new ones",
+        )),
+        // The old files are among the temporary ones, so remove nothing.
+        Err(error) => return vec![format!("warning: {error}")],
+    }
+
     let dests = plan.files.iter().map(|file| &file.dest);
     for dest in dests.clone() {
         if let Err(error) = output::remove_temporaries(dest) {
@@ -63,6 +75,7 @@ pub(super) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
             ));
         }
     }
+
     let directories: BTreeSet<_> = dests
         .chain(record.files.keys())
         .filter_map(|dest| dest.parent())

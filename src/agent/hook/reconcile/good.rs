@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backup;
 use super::digest::digest;
-use super::output::{self, NEW, WriteError};
+use super::output::{self, NEW, Rendered, WriteError};
 use super::plan::StatePlan;
 use super::record::RenderRecord;
 use super::text::TEXT_BYTES_MAX;
@@ -133,6 +133,33 @@ impl FileSet {
         Ok(())
     }
 
+    /// Replaces the content of a file by the rendered one, so that the edit of another program never counts as good.
+    pub(super) fn set_content(&mut self, file: &Rendered) {
+        if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
+            *base64 = STANDARD.encode(&file.content);
+        }
+    }
+
+    /// Drops the files that `drift: report` protects: the hook last wrote this content, and another program has edited it.
+    pub(super) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
+        if plan.leaves_edits() {
+            self.files.retain(|dest, good| {
+                let was_written = record.find_written(dest).is_some_and(|digest| good.has(digest));
+                let is_edited = matches!(Entry::read(dest), Ok(found @ Entry::File { .. }) if !found.has_content_of(good));
+                !(was_written && is_edited)
+            });
+        }
+        self
+    }
+
+    /// Returns the digests of its files. The digest of a link or of a missing file is empty.
+    pub(super) fn to_digests(&self) -> BTreeMap<PathBuf, String> {
+        let files = self.files.iter();
+        files
+            .map(|(dest, entry)| (dest.clone(), entry.to_digest().unwrap_or_default()))
+            .collect()
+    }
+
     /// Returns whether none of its files exists.
     pub(super) fn is_empty(&self) -> bool {
         self.files.values().all(|entry| *entry == Entry::Absent)
@@ -247,11 +274,15 @@ impl Entry {
 
     /// Returns whether it is a file with this digest.
     fn has(&self, expected: &str) -> bool {
+        self.to_digest().as_deref() == Some(expected)
+    }
+
+    fn to_digest(&self) -> Option<String> {
         let Self::File { base64, .. } = self else {
-            return false;
+            return None;
         };
-        let content = STANDARD.decode(base64.as_bytes());
-        content.is_ok_and(|content| digest([&content[..]]) == expected)
+        let content = STANDARD.decode(base64.as_bytes()).ok()?;
+        Some(digest([&content[..]]))
     }
 
     fn has_content_of(&self, other: &Self) -> bool {

@@ -4,6 +4,8 @@
 //! renders the templates (`render`, with `source`, `readers`, `filters`, `text` and `memory`). `apply` checks and replaces the
 //! files (`claim`, `output`, `backup`) and runs the command; `record` keeps the state file, and `origin` the cluster and its keys.
 //!
+//! `file_checks` runs the checks, and `unchecked` restores the old files when the hook's check fails. `drift` finds the edits of other programs.
+//!
 //! `guard` carries out what `rollout::Machine` decides, with the steps of `trial` and `activate`, and the last good files of `good`. A hook with
 //! `verify`, `on-failure: rollback` or `rollout` is guarded: it also stores its progress. `registration` leaves the rollouts of removed hooks.
 //! `activate` drives a `rollout::turn::Turn`, with its `observer`, its `process` and the `withheld` services.
@@ -17,11 +19,15 @@ mod apply;
 mod backup;
 mod claim;
 mod digest;
+mod drift;
+mod empty_source;
 mod feed;
+mod file_checks;
 mod filters;
 mod good;
 mod guard;
 mod host;
+mod link;
 mod lint;
 pub(super) mod memory;
 mod observer;
@@ -29,6 +35,7 @@ mod origin;
 mod output;
 pub(super) mod pattern;
 mod plan;
+mod plan_warnings;
 mod prepare;
 mod preview;
 mod process;
@@ -46,6 +53,7 @@ pub(super) mod text;
 pub(super) mod trace;
 pub(super) mod tree;
 mod trial;
+mod unchecked;
 mod withheld;
 
 pub(crate) use claim::ClaimError;

@@ -7,7 +7,8 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
-use super::output::{Difference, Rendered};
+use super::drift::is_left_alone;
+use super::output::Rendered;
 use super::plan::StatePlan;
 use super::record::RenderRecord;
 use super::tree::{Tree, is_within};
@@ -72,8 +73,7 @@ pub(super) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]
         return None;
     }
     let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
-    let is_same =
-        |file: &Rendered| matches!(file.difference(), Ok(None | Some(Difference::Attributes)));
+    let is_same = |file: &Rendered| file.is_in_place() || is_left_alone(plan, &record, file);
     let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));
     (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
 }

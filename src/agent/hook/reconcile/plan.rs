@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::hold::ACCEPT;
 use crate::agent::hook::schema::directory::HookDirectory;
 use crate::agent::hook::schema::file::Hook;
-use crate::agent::hook::schema::settings::VarsKey;
+use crate::agent::hook::schema::settings::{OnDrift, VarsKey};
 use crate::agent::hook::schema::template::{Check, Syntax, Template, TemplateText};
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::user::{self, UserError};
@@ -69,7 +68,7 @@ pub(super) struct FilePlan {
     pub(super) owner: Owner,
     pub(super) check: Option<Check>,
     pub(super) check_dir: Option<PathBuf>,
-    creates_dirs: bool,
+    pub(super) creates_dirs: bool,
 }
 
 impl StatePlan {
@@ -245,6 +244,26 @@ impl StatePlan {
         digest(parts.iter().map(Vec::as_slice))
     }
 
+    /// Returns whether it has `drift: report`.
+    pub(super) fn leaves_edits(&self) -> bool {
+        self.hook.files.drift == OnDrift::Report
+    }
+
+    /// Returns the command that checks all new files in place.
+    pub(super) fn hook_check(&self) -> Option<CommandSpec> {
+        let words = self.hook.files.check.as_ref()?;
+        Some(CommandSpec {
+            words: words.iter().map(OsString::from).collect(),
+            ..CommandSpec::clone(&self.spec)
+        })
+    }
+
+    /// Returns whether a template file or another input has changed since `signature` was taken.
+    pub(super) fn has_other_sources(&self, signature: &Signature) -> bool {
+        let sources = self.files.len()..;
+        signature.get(sources.clone()) != self.signature().get(sources)
+    }
+
     /// The command that checks a new file.
     pub(super) fn check_spec(&self, check: &Check, path: &Path) -> CommandSpec {
         let words = check.command(&path.to_string_lossy());
@@ -290,42 +309,6 @@ impl StatePlan {
             .flat_map(FilePlan::list_places)
             .try_for_each(|place| output::create_directory_of(&place))
     }
-
-    /// Returns warnings about what is valid, but will probably not work.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let useless = self
-            .hook
-            .turn
-            .list_warnings(self.at_once.is_some(), self.verify.is_some());
-        let mut warnings: Vec<String> = useless.into_iter().map(String::from).collect();
-
-        if self.at_once.is_some() && self.follows_services() {
-            warnings.push(BALANCER_WARNING.to_owned());
-        }
-        for file @ FilePlan { dest, check, .. } in &self.files {
-            for place in file.list_places().filter(|_| !file.creates_dirs) {
-                if place.parent().is_some_and(|directory| !directory.is_dir()) {
-                    warnings.push(output::missing_directory(&place).to_string());
-                }
-            }
-            let is_private = dest.metadata().is_ok_and(|found| found.mode() & 0o004 == 0);
-            if !self.more_keys.is_empty() && file.mode.is_none() && !is_private {
-                warnings.push(format!(
-                    "all users can read {}, which combines several keys; set `mode`, such as \"0640\" if it has a password",
-                    dest.display()
-                ));
-            }
-            let names_new =
-                |check: &Check| check.command(output::NEW).concat().contains(output::NEW);
-            if !check.as_ref().is_none_or(names_new) {
-                warnings.push(format!(
-                    "the check of {} has no {{{{path}}}}, so it probably tests the old file and not the new one",
-                    dest.display()
-                ));
-            }
-        }
-        warnings
-    }
 }
 
 impl FilePlan {
@@ -351,7 +334,7 @@ impl FilePlan {
     }
 
     /// Returns a path in each directory that it needs.
-    fn list_places(&self) -> impl Iterator<Item = PathBuf> {
+    pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir
             .iter()

@@ -33,7 +33,7 @@ pub(super) struct RenderRecord {
     pub(super) index: u64,
     /// The digest of the listing.
     pub(super) tree: String,
-    /// The digests of the files it has written, by path.
+    /// The digests of the files it has written, by path. A digest is empty while the file is being replaced.
     pub(super) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(super) is_command_pending: bool,
@@ -51,9 +51,33 @@ pub(super) struct RenderRecord {
     /// The digest of a try that was stopped after its command had succeeded. 0.2.0 ignores it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) holding: Option<String>,
+    /// The last change of each file by another program. 0.3.0 ignores them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) drift: BTreeMap<PathBuf, ForeignChange>,
     /// Whether the hook had passed before its key was edited.
     #[serde(skip)]
     pub(super) had_other_key: bool,
+}
+
+/// A change of a rendered file by another program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ForeignChange {
+    pub(super) deviation: Deviation,
+    /// Seconds since 1970.
+    pub(super) time: u64,
+    pub(super) is_restored: bool,
+}
+
+/// The way in which a file differs from the one that the hook has written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Deviation {
+    /// Its content has this digest.
+    Content(String),
+    /// It is missing, or no longer a regular file.
+    Removed,
+    /// It lacks the template's `mode` or `owner`.
+    Attributes,
 }
 
 /// The reason why a hook cannot be asked for another try.
@@ -91,6 +115,21 @@ impl RenderRecord {
         Ok(())
     }
 
+    /// Returns the digest of a file as the hook last wrote it, if that is known.
+    pub(super) fn find_written(&self, dest: &Path) -> Option<&str> {
+        let digest = self.files.get(dest).map(String::as_str);
+        digest.filter(|digest| !digest.is_empty())
+    }
+
+    /// Forgets the digests of the files that are about to get `next`, so that a crash does not make them look like drift.
+    pub(super) fn forget_replaced(&mut self, next: &BTreeMap<PathBuf, String>) {
+        for (dest, digest) in &mut self.files {
+            if next.get(dest).is_some_and(|next| next != digest) {
+                digest.clear();
+            }
+        }
+    }
+
     pub(super) fn has_never_passed(&self) -> bool {
         self.index == 0 && !self.was_whole
     }
@@ -102,7 +141,7 @@ impl RenderRecord {
         self.services.clear();
     }
 
-    fn has_rolled_back(&self) -> bool {
+    pub(super) fn has_rolled_back(&self) -> bool {
         matches!(
             self.progress,
             Some(Progress::Undone {
@@ -209,7 +248,8 @@ mod tests {
         let first = include_str!("../../../../tests/data/hook-state/format-1.rendered");
         let second = include_str!("../../../../tests/data/hook-state/format-2.rendered");
         let services = include_str!("../../../../tests/data/hook-state/services.rendered");
-        for text in [first, services]
+        let drift = include_str!("../../../../tests/data/hook-state/drift.rendered");
+        for text in [first, drift, services]
             .into_iter()
             .chain(second.split_inclusive('\n'))
         {

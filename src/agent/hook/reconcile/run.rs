@@ -12,6 +12,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::apply::{Attempt, TrialRecovery};
 use super::backup;
 use super::claim::{ClaimError, claim};
+use super::empty_source::wait_for_sources;
 use super::feed::{Feed, FeedState};
 use super::guard::Guard;
 use super::origin::Origin;
@@ -242,6 +243,11 @@ impl Run {
                 notify.update(&plan.name, HookStatus::unblock);
             }
             let mut prepared = prepare(Arc::clone(&plan), Arc::clone(&tree), claimed).await;
+            while wait_for_sources(&plan, &prepared, print).await {
+                tree = feed.snapshot().await?;
+                prepared = prepare(Arc::clone(&plan), Arc::clone(&tree), Ok(())).await;
+            }
+
             if plan.at_once.is_some() {
                 prepared.sources = SourceCheck::run(&plan, probe, confirmed);
             }

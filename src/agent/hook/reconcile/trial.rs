@@ -6,9 +6,11 @@ use std::sync::Arc;
 use super::activate::TrialTerms;
 use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
 use super::digest::digest;
+use super::drift::is_left_alone;
 use super::good::FileSet;
 use super::output::{Rendered, open_file, replace_all};
 use super::prepare::Prepared;
+use super::unchecked::{has_unchecked_files, restore_old_files};
 use crate::agent::hook::environment::hook_variables;
 
 /// The files on disk, compared with a state.
@@ -31,9 +33,13 @@ impl Attempt {
         let (files, tree) = (prepared.files.clone().ok(), prepared.tree.clone());
         let unsaved = self.recovery.unsaved.clone();
         let comparing = in_thread(move || {
+            let needs_no_write =
+                |file: &Rendered| file.is_in_place() || is_left_alone(&plan, &record, file);
             let is_same = files
                 .as_ref()
-                .is_some_and(|files| files.iter().all(Rendered::is_in_place));
+                .is_some_and(|files| files.iter().all(needs_no_write))
+                && !has_unchecked_files(&plan);
+
             let digests: BTreeMap<_, _> = files
                 .iter()
                 .flatten()
@@ -66,7 +72,7 @@ impl Attempt {
             return Ok(());
         }
         self.replace(&mut change).await?;
-        let files = self.capture().await?;
+        let files = self.capture(&change).await?;
         self.pass(change, files).await
     }
 
@@ -96,18 +102,22 @@ impl Attempt {
             }
         }
 
+        // Check before the withdrawal, so that bad files take no service out.
+        change.is_forced = self.plan.is_guarded();
+        Box::pin(self.check_together(&mut change)).await?;
+
         // Do not restart a service that has outlived a stop of the hook. The command may have caused that stop, as by a reboot.
         let is_resumed =
             has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
         let mut activation = self.withdraw(terms, is_resumed).await?;
 
         self.recovery.has_run_rollback = false;
-        change.is_forced = self.plan.is_guarded();
         self.replace(&mut change).await?;
+        activation.service_lock = change.service_lock.take();
         self.print_lines();
 
         // Read before the command, during which other programs may change them.
-        let files = self.capture().await?;
+        let files = self.capture(&change).await?;
         let is_due = self.record.is_command_pending;
         if is_due {
             let result = self.activate(&mut activation).await;
@@ -160,10 +170,18 @@ impl Attempt {
         Ok(true)
     }
 
-    /// Returns the files as they are, if the hook keeps good files.
-    async fn capture(&self) -> Result<Option<FileSet>, ApplyError> {
+    /// Returns the files as they are, but without the edits of other programs, if the hook keeps good files.
+    async fn capture(&self, change: &Change) -> Result<Option<FileSet>, ApplyError> {
+        if !self.plan.rolls_back {
+            return Ok(None);
+        }
+
         let plan = Arc::clone(&self.plan);
-        in_thread(move || plan.rolls_back.then(|| FileSet::capture(&plan)).transpose()).await
+        let mut files = in_thread(move || FileSet::capture(&plan)).await?;
+        for file in &change.edited {
+            files.set_content(file);
+        }
+        Ok(Some(files))
     }
 
     /// Returns whether a file differs from the last good one.
@@ -172,6 +190,7 @@ impl Attempt {
         let unsaved = self.recovery.unsaved.clone();
         let comparing = in_thread(move || {
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
+            let good = good.without_edited(&plan, &record);
             Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
         });
         comparing.await.unwrap_or(true)
@@ -181,18 +200,25 @@ impl Attempt {
     pub(super) async fn restore(&mut self) -> Result<(), ApplyError> {
         let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
         let unsaved = self.recovery.unsaved.clone();
-        self.recovery.replaced.clear();
-        in_thread(move || {
-            let created = plan.create_directories();
-            created.and(
-                unsaved
-                    .map_or_else(|| FileSet::load(&plan, &record), Ok)?
-                    .restore(),
-            )
+        let good = in_thread(move || {
+            // A journal that a failed check has left would later overwrite the good files.
+            restore_old_files(&plan)?;
+            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
+            Ok(good.without_edited(&plan, &record))
         })
         .await?;
-        // The files are no longer those that were written last, and no other program is to blame.
-        self.record.files.values_mut().for_each(String::clear);
+
+        let mut digests = good.to_digests();
+        digests.retain(|dest, _| self.record.files.contains_key(dest));
+        self.record.forget_replaced(&digests);
+        // A full disk must not keep the good files from being restored.
+        let _ = self.save().await;
+
+        let plan = Arc::clone(&self.plan);
+        self.recovery.replaced.clear();
+        in_thread(move || plan.create_directories().and(good.restore())).await?;
+
+        self.record.files.extend(digests);
         self.written
             .push(String::from("restored the last good files"));
         self.print_lines();

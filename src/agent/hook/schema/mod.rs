@@ -3,7 +3,9 @@
 pub(super) mod directory;
 pub(super) mod field;
 pub(super) mod file;
+mod inputs;
 pub(super) mod keys;
 pub(super) mod settings;
 pub(super) mod template;
 pub(super) mod turn;
+mod warnings;

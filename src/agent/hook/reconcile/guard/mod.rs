@@ -1,5 +1,6 @@
 //! The engine of a hook by state: carries out what [`Machine`] decides, one action at a time. Nothing else changes its files or runs its command.
 
+mod drift;
 mod repair;
 mod show;
 mod turn;
@@ -13,6 +14,7 @@ use tokio::sync::watch;
 
 use self::turn::{ServiceLiveness, TurnContext};
 use super::apply::{ApplyError, Attempt};
+use super::drift::DriftDetector;
 use super::feed::FeedState;
 use super::output::Signature;
 use super::prepare::Prepared;
@@ -56,6 +58,7 @@ pub(super) struct Guard {
     passed: Option<Passed>,
     /// Whether the files may have changed since they were compared with the last good ones.
     is_unchecked: bool,
+    drift: DriftDetector,
     /// The status that was last reported.
     shown: Option<Status>,
     /// The exit code, once a failure stops the hook.
@@ -91,6 +94,7 @@ impl Guard {
             registration,
             own_writes: watch::Sender::new(Some(Signature::new())),
             is_unchecked: true,
+            drift: DriftDetector::default(),
             prepared: None,
             is_held: false,
             passed: None,
@@ -107,6 +111,7 @@ impl Guard {
         self.attempt.inherit_lease();
 
         loop {
+            Box::pin(self.note_drift()).await;
             if let Some(news) = self.machine.news() {
                 self.probe
                     .send_if_modified(|probe| std::mem::replace(probe, news.probe) != news.probe);
@@ -123,6 +128,7 @@ impl Guard {
                 self.machine.undo_interrupted();
             }
             Box::pin(self.repair()).await;
+            Box::pin(self.note_drift()).await;
             self.attempt.release_unless_pending();
 
             let mut action = self.machine.next(Instant::now());

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
 use super::digest::digest;
+use super::link::{self, NEW_FILE_MODE};
 use super::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{
     self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
@@ -18,14 +19,14 @@ use crate::host::atomic_file::{
 use crate::host::extended_attributes::ExtendedAttributes;
 use crate::host::target::{Missing, Target, open_target};
 
-/// The permissions of a file that did not exist.
-const MODE: u32 = 0o644;
-
 /// The prefix of a new file's name.
 pub(super) const NEW: &str = ".etcd-new-";
 
 /// The prefix of the name under which an old file stays until all files are replaced.
 const UNDO: &str = ".etcd-undo-";
+
+/// The prefix of the name under which an old file stays until the hook's check has passed.
+pub(super) const KEPT: &str = ".etcd-kept-";
 
 /// A file as it should be.
 #[derive(Clone, Debug)]
@@ -60,6 +61,13 @@ impl WriteError {
         Self { verb, path, error }
     }
 
+    pub(super) fn restoring(path: &Path, error: io::Error) -> Self {
+        Self {
+            verb: "restore",
+            ..Self::new(path, error)
+        }
+    }
+
     pub(super) fn is_disk_full(&self) -> bool {
         atomic_file::is_full(&self.error)
     }
@@ -82,6 +90,8 @@ pub(super) struct NewFile {
     pub(super) old_digest: Option<String>,
     /// Whether the old file replaces the backup.
     pub(super) is_backed_up: bool,
+    /// The warning that the old file is a link.
+    pub(super) link_warning: Option<String>,
 }
 
 /// A new file under the name that its check sees, which has the extension of the file. It is removed when this is dropped.
@@ -129,11 +139,37 @@ impl Rendered {
         {
             return Ok(Some(Difference::Content));
         }
-        let differs = self
-            .mode
-            .is_some_and(|mode| mode != found.mode() & MODE_BITS)
-            || !self.owner.is_owner_of(&found);
+        let differs = !has_attributes(&found, self.mode, self.owner);
         Ok(differs.then_some(Difference::Attributes))
+    }
+
+    /// Gives the file on disk the template's `mode` and `owner`, and leaves its content.
+    pub(super) fn correct_attributes(&self) -> Result<(), WriteError> {
+        let correct = || {
+            let dest = open(&self.dest)?.ok_or_else(|| missing_directory(&self.dest))?;
+            let file = open_file(&dest)?;
+            let found = file.metadata()?;
+            if has_attributes(&found, self.mode, self.owner) {
+                return Ok(());
+            }
+
+            // A user may have linked someone else's file here.
+            if found.nlink() > 1 {
+                return Err(io::Error::other(
+                    "its `mode` and `owner` would also apply to its other hard links; remove the file",
+                ));
+            }
+            let present = Attributes::from_metadata(&found, Chown::Required);
+            self.override_attributes(present).apply(&file).map(drop)
+        };
+        correct().map_err(|error| self.error(error))
+    }
+
+    fn override_attributes(&self, mut attributes: Attributes) -> Attributes {
+        attributes.mode = self.mode.unwrap_or(attributes.mode);
+        attributes.owner.user = self.owner.user.or(attributes.owner.user);
+        attributes.owner.group = self.owner.group.or(attributes.owner.group);
+        attributes
     }
 
     /// Writes the new file beside the old one, with its permissions and owner, and sync it.
@@ -148,21 +184,18 @@ impl Rendered {
     fn try_write_new(&self) -> io::Result<NewFile> {
         let old = open(&self.dest)?.ok_or_else(|| missing_directory(&self.dest))?;
         let found = fs::symlink_metadata(&*old).ok();
-        let old_digest = found.as_ref().map(|found| {
-            let content = (found.len() <= TEXT_BYTES_MAX as u64).then(|| read_file(&old).ok());
-            content
-                .flatten()
-                .map(|content| digest([&content[..]]))
-                .unwrap_or_default()
-        });
-        let kept = found.filter(Metadata::is_file);
-        let mut attributes = kept.map_or(Attributes::from_mode(MODE), |kept| {
-            Attributes::from_metadata(&kept, Chown::Required)
-        });
-        attributes.mode = self.mode.unwrap_or(attributes.mode);
-        attributes.owner.user = self.owner.user.or(attributes.owner.user);
-        attributes.owner.group = self.owner.group.or(attributes.owner.group);
-        let extended = read_extended(&old)?;
+        let old_digest = found.as_ref().map(|found| digest_file(&old, found));
+
+        let (inherited, extended) = match found {
+            Some(found) if found.is_symlink() => link::inherit(&self.dest),
+            Some(found) if found.is_file() => (
+                Attributes::from_metadata(&found, Chown::Required),
+                read_extended(&old)?,
+            ),
+            Some(_) | None => (Attributes::from_mode(NEW_FILE_MODE), None),
+        };
+        let attributes = self.override_attributes(inherited);
+
         let temporary = atomic_file::reserve(to_temporary(&old, NEW))?;
         atomic_file::create_with(
             &temporary,
@@ -173,6 +206,7 @@ impl Rendered {
         Ok(NewFile {
             dest: self.dest.clone(),
             is_backed_up: old_digest.is_some(),
+            link_warning: link::warn(&self.dest, Some(attributes.mode)),
             old_digest,
             temporary,
             old,
@@ -182,6 +216,21 @@ impl Rendered {
     fn error(&self, error: io::Error) -> WriteError {
         WriteError::new(&self.dest, error)
     }
+}
+
+/// Returns whether a file has the `mode` and the `owner` of its template, as far as those are set.
+pub(super) fn has_attributes(found: &Metadata, mode: Option<u32>, owner: Owner) -> bool {
+    mode.is_none_or(|mode| mode == found.mode() & MODE_BITS) && owner.is_owner_of(found)
+}
+
+/// Returns the digest of a file. It is empty for a link, and for a file that is unreadable or longer than any rendered one.
+pub(super) fn digest_file(path: &Path, found: &Metadata) -> String {
+    if found.len() > TEXT_BYTES_MAX as u64 {
+        return String::new();
+    }
+    read_file(path)
+        .map(|content| digest([&content[..]]))
+        .unwrap_or_default()
 }
 
 /// Opens the directory of a file; none if that does not exist.
@@ -249,13 +298,15 @@ impl NewFile {
         to_temporary(&self.old, UNDO)
     }
 
+    /// Puts the file in place, durably. The caller must have kept the old file.
+    pub(super) fn install(&self) -> io::Result<()> {
+        install(&self.temporary, &self.old)?;
+        atomic_file::sync_directory_of(&self.old)
+    }
+
     fn replace(&self) -> io::Result<()> {
-        let (old, undo) = (&*self.old, self.undo_path());
-        remove_if_exists(&undo)?;
-        if fs::symlink_metadata(old).is_ok() && fs::hard_link(old, &undo).is_err() {
-            copy(old, &undo)?;
-        }
-        install(&self.temporary, old)
+        duplicate(&self.old, &self.undo_path())?;
+        install(&self.temporary, &self.old)
     }
 
     /// Undoes [`NewFile::replace`].
@@ -326,6 +377,16 @@ pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
     atomic_file::overwrite(to, source, attributes).map(drop)
 }
 
+/// Gives a file a second name, or copies it if it cannot be linked. Returns whether the file exists.
+pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<bool> {
+    remove_if_exists(to)?;
+    match fs::hard_link(from, to) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(_) => copy(from, to).map(|()| true),
+    }
+}
+
 /// Returns a path beside a file that has neither its name nor its extension. Shells, nginx, cron and sudo skip it for the
 /// leading dot; Go's patterns match a dot, but not this end; logrotate and apt skip it for the `~`.
 pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
@@ -338,7 +399,8 @@ pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
     let Some(dest) = open(dest)? else {
         return Ok(());
     };
-    let paths = [NEW, UNDO].map(|prefix| [beside(&dest, prefix), to_temporary(&dest, prefix)]);
+    let paths =
+        [NEW, UNDO, KEPT].map(|prefix| [beside(&dest, prefix), to_temporary(&dest, prefix)]);
     let mut found = paths
         .iter()
         .flatten()
@@ -393,130 +455,4 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::*;
-
-    fn rendered(dest: &Path, content: &str) -> Rendered {
-        Rendered {
-            dest: dest.to_owned(),
-            content: String::from(content),
-            mode: None,
-            owner: Owner::default(),
-        }
-    }
-
-    fn names(directory: &Path) -> Vec<String> {
-        let entries = fs::read_dir(directory).expect("a directory");
-        let name = |entry: io::Result<fs::DirEntry>| entry.expect("an entry").file_name();
-        let mut names: Vec<String> = entries
-            .map(|entry| name(entry).to_string_lossy().into())
-            .collect();
-        names.sort();
-        names
-    }
-
-    #[test]
-    fn a_file_is_replaced_and_keeps_its_permissions() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let path = directory.path().join("app.conf");
-        fs::write(&path, "old").expect("written");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("set");
-        let file = rendered(&path, "new");
-        assert_eq!(
-            file.difference().expect("readable"),
-            Some(Difference::Content)
-        );
-        let new = file.write_new().expect("written");
-        assert_eq!(fs::read_to_string(&path).expect("text"), "old");
-        replace_all(&[new]).expect("replaced");
-        assert_eq!(fs::read_to_string(&path).expect("text"), "new");
-        assert_eq!(
-            fs::metadata(&path).expect("it exists").mode() & 0o777,
-            0o640
-        );
-        assert_eq!(file.difference().expect("readable"), None);
-        assert_eq!(names(directory.path()), ["app.conf"]);
-        let other = Rendered {
-            mode: Some(0o600),
-            ..file
-        };
-        assert_eq!(
-            other.difference().expect("readable"),
-            Some(Difference::Attributes)
-        );
-    }
-
-    #[test]
-    fn all_files_are_replaced_or_none() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let [first, new, bad] = ["first", "new", "bad"].map(|name| directory.path().join(name));
-        fs::write(&first, "old").expect("written");
-        let files =
-            [&first, &new, &bad].map(|path| rendered(path, "x").write_new().expect("written"));
-        fs::create_dir(&bad).expect("made");
-        assert!(replace_all(&files).is_err());
-        drop(files);
-        assert_eq!(fs::read_to_string(&first).expect("text"), "old");
-        assert_eq!(names(directory.path()), ["bad", "first"]);
-        assert!(rendered(&bad, "x").difference().is_err());
-    }
-
-    #[test]
-    fn a_link_is_replaced_and_not_followed() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let [link, target] = ["link", "target"].map(|name| directory.path().join(name));
-        fs::write(&target, "x").expect("written");
-        symlink(&target, &link).expect("linked");
-        let file = rendered(&link, "x");
-        assert_eq!(
-            file.difference().expect("readable"),
-            Some(Difference::Content)
-        );
-        replace_all(&[file.write_new().expect("written")]).expect("replaced");
-        assert!(fs::symlink_metadata(&link).expect("it exists").is_file());
-    }
-
-    #[test]
-    fn a_directory_that_another_user_can_exchange_is_refused() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let [shared, etc] = ["shared", "etc"].map(|name| directory.path().join(name));
-        fs::create_dir(&shared).expect("made");
-        fs::create_dir(&etc).expect("made");
-        symlink(&etc, shared.join("link")).expect("linked");
-        let file = rendered(&shared.join("link/x"), "x");
-        drop(file.write_new().expect("nobody else can change the link"));
-        fs::set_permissions(&shared, fs::Permissions::from_mode(0o777)).expect("set");
-        let error = file.write_new().expect_err("anyone can change the link");
-        assert!(error.to_string().contains("other than root"), "{error}");
-        assert!(file.difference().is_err() && names(&etc).is_empty());
-    }
-
-    #[test]
-    fn a_copy_has_the_permissions_and_replaces_nothing() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let [from, to] = ["from", "to"].map(|name| directory.path().join(name));
-        fs::write(&from, "x").expect("written");
-        fs::set_permissions(&from, fs::Permissions::from_mode(0o640)).expect("set");
-        copy(&from, &to).expect("copied");
-        assert_eq!(fs::metadata(&to).expect("it exists").mode() & 0o777, 0o640);
-        assert!(copy(&from, &to).is_err());
-        let [link, other] = ["link", "other"].map(|name| directory.path().join(name));
-        symlink(&from, &link).expect("linked");
-        assert!(open_file(&link).is_err());
-        copy(&link, &other).expect("copied");
-        assert_eq!(fs::read_link(&other).expect("a link"), from);
-    }
-
-    #[test]
-    fn the_signature_changes_with_the_file() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let paths = [directory.path().join("a")];
-        let none = signature(&paths);
-        fs::write(&paths[0], "x").expect("written");
-        let one = signature(&paths);
-        assert_ne!(none, one);
-        assert_eq!(one, signature(&paths));
-    }
-}
+mod tests;

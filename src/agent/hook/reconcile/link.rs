@@ -1,0 +1,125 @@
+//! The permissions of a file that replaces a symbolic link. They give no user more access than the link's target did.
+
+use std::fs::{self, Metadata, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{getegid, geteuid};
+
+use crate::host::atomic_file::{Attributes, Chown, PRIVATE, UNTRUSTED};
+use crate::host::extended_attributes::ExtendedAttributes;
+
+/// The permissions of a file that did not exist.
+pub(super) const NEW_FILE_MODE: u32 = 0o644;
+
+/// The bits that are taken from the target. Another user may have chosen it, so setuid and shared write access are not.
+const INHERITED: u32 = 0o755;
+
+const GROUP: u32 = 0o070;
+const OTHERS: u32 = 0o007;
+const SEARCH: u32 = 0o111;
+
+/// Returns a warning if `dest` is a symbolic link, or has further hard links. `mode` is that of the template.
+pub(super) fn warn(dest: &Path, mode: Option<u32>) -> Option<String> {
+    let found = dest.symlink_metadata().ok()?;
+    if found.is_file() && found.nlink() > 1 {
+        return Some(format!(
+            "{} has other hard links, which keep the old content when the hook replaces it; make them symbolic links",
+            dest.display()
+        ));
+    }
+
+    let target = fs::read_link(dest).ok()?;
+    let mode = mode.unwrap_or_else(|| inherit(dest).0.mode);
+    Some(format!(
+        "{} is a symbolic link to {}; the hook replaces the link by a file with mode {mode:04o}, and leaves the target as it is; \
+         to keep a link, set `dest` to its target",
+        dest.display(),
+        target.display()
+    ))
+}
+
+/// Returns the attributes of the file that replaces `link`.
+pub(super) fn inherit(link: &Path) -> (Attributes, Option<ExtendedAttributes>) {
+    // A target that cannot be inspected may be private.
+    try_inherit(link).unwrap_or((Attributes::from_mode(PRIVATE), None))
+}
+
+fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes>)> {
+    let directory = link.with_file_name(".").canonicalize()?;
+    let target = resolve(&directory.join(fs::read_link(link)?))?;
+    let barriers = list_barriers(&target, &directory)?;
+
+    if !target.is_file() {
+        let mode = if barriers.is_empty() {
+            NEW_FILE_MODE
+        } else {
+            PRIVATE
+        };
+        return Ok((Attributes::from_mode(mode), None));
+    }
+
+    let file = OpenOptions::new()
+        .read(true)
+        .custom_flags(UNTRUSTED.bits())
+        .open(&target)?;
+    let found = file.metadata()?;
+    let acl = ExtendedAttributes::read(&file)?.into_acl();
+    let has_acl = !acl.values.is_empty();
+
+    let mut attributes = Attributes::from_metadata(&found, Chown::Required);
+    attributes.mode &= INHERITED;
+
+    let can_keep_owner = geteuid().is_root()
+        || found.uid() == geteuid().as_raw() && found.gid() == getegid().as_raw();
+    if can_keep_owner && barriers.is_empty() {
+        return Ok((attributes, Some(acl)));
+    }
+
+    // The ACL is dropped from here on, and its mask must not become the permission of the group.
+    if has_acl {
+        attributes.mode &= !(GROUP | OTHERS);
+    }
+    for barrier in &barriers {
+        let admits_group = barrier.gid() == found.gid() && barrier.mode() & GROUP & SEARCH != 0;
+        attributes.mode &= if admits_group {
+            !OTHERS
+        } else {
+            !(GROUP | OTHERS)
+        };
+        if !admits_group && barrier.uid() != found.uid() {
+            attributes.owner.user = None;
+        }
+    }
+    if !can_keep_owner {
+        // The file gets another group, so grant only what both the old group and all other users had.
+        let shared = attributes.mode & (attributes.mode >> 3) & OTHERS;
+        attributes =
+            Attributes::from_mode(attributes.mode & !(GROUP | OTHERS) | (shared << 3) | shared);
+    }
+    Ok((attributes, Some(ExtendedAttributes::default())))
+}
+
+/// Returns the canonical path of a target, or of the nearest directory above it that exists.
+fn resolve(target: &Path) -> io::Result<PathBuf> {
+    match (target.canonicalize(), target.parent()) {
+        (Err(error), Some(parent)) if error.kind() == ErrorKind::NotFound => resolve(parent),
+        (resolved, _) => resolved,
+    }
+}
+
+/// Lists the directories that keep other users from `target`, but not from the files in `directory`.
+fn list_barriers(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
+    let mut barriers = Vec::new();
+    for ancestor in target
+        .ancestors()
+        .take_while(|ancestor| !directory.starts_with(ancestor))
+    {
+        let found = ancestor.metadata()?;
+        if found.is_dir() && found.mode() & OTHERS & SEARCH == 0 {
+            barriers.push(found);
+        }
+    }
+    Ok(barriers)
+}

@@ -1,0 +1,32 @@
+//! Warnings about the text of a valid hook file. Pure.
+
+use super::file::Hook;
+
+impl Hook {
+    /// Returns its warnings. Unlike the field `warnings`, this list is no part of the hook's digest, so it can grow.
+    pub(crate) fn list_warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<String> = self.warnings.iter().copied().map(String::from).collect();
+
+        let variables: Vec<String> = self
+            .environment
+            .iter()
+            .map(|(_, value)| value.clone())
+            .collect();
+        let settings = [
+            ("`command`", Some(&self.words)),
+            ("`verify`", self.verify.as_ref()),
+            ("the hook-level `check`", self.files.check.as_ref()),
+            ("`environment`", Some(&variables)),
+        ];
+
+        for (name, texts) in settings {
+            let has_placeholder = |text: &String| text.replace(' ', "").contains("{{path}}");
+            if texts.is_some_and(|texts| texts.iter().any(has_placeholder)) {
+                warnings.push(format!(
+                    "{{{{path}}}} stays literal in {name}, because only the `check` of a template replaces it; write the file's path instead"
+                ));
+            }
+        }
+        warnings
+    }
+}

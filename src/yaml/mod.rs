@@ -10,6 +10,7 @@ pub mod report;
 pub(crate) mod scalar;
 pub(crate) mod strict;
 mod tag;
+pub(crate) mod typed;
 
 #[cfg(test)]
 mod read_tests;

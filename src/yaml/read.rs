@@ -56,6 +56,16 @@ impl Unreadable {
 /// The tags of scalars as they are written, by position. The released [`Node`] has no field for them.
 pub(crate) type ScalarTags = BTreeMap<Position, String>;
 
+/// The entry in [`ScalarTags`] for an untagged scalar in a list or a mapping that is tagged `!unsafe`.
+pub(super) const INSIDE_UNSAFE: &str = "inside !unsafe";
+
+/// The tags of a document, while it is read.
+pub(super) struct Tags {
+    pub(super) scalars: RefCell<ScalarTags>,
+    /// Whether a list or a mapping may be tagged `!unsafe`.
+    pub(super) allows_unsafe: bool,
+}
+
 /// The nodes of the first document of `text`; `None`, with an error in the report, if it is not valid YAML or
 /// exceeds a limit.
 pub fn read(text: &str, report: &mut Report) -> Option<Node> {
@@ -87,7 +97,7 @@ pub(crate) fn read_first(text: &str) -> Result<(Node, bool), Unreadable> {
 pub(super) fn read_within(
     text: &str,
     nodes_max: usize,
-    tags: Option<&RefCell<ScalarTags>>,
+    tags: Option<&Tags>,
 ) -> Result<(Node, bool), Unreadable> {
     let at_line = Unreadable::at_line;
     if let Some(line) = find_deep_nesting(text) {
@@ -140,7 +150,7 @@ fn find_missing_space(text: &str, line: usize) -> Option<(usize, &str)> {
 fn read_twice(
     text: &str,
     nodes_max: usize,
-    tags: Option<&RefCell<ScalarTags>>,
+    tags: Option<&Tags>,
 ) -> Result<(Node, bool), serde_yaml::Error> {
     let masked = mask_long_numbers(&tag::mask_core_tags(text));
     let mut documents = serde_yaml::Deserializer::from_str(&masked);
@@ -156,6 +166,7 @@ fn read_twice(
         nodes: Cell::new(nodes_max),
         bytes: Cell::new(SCALAR_BYTES_MAX),
         ignores_tags: tags.is_none(),
+        allows_unsafe: tags.is_some_and(|tags| tags.allows_unsafe),
     };
     let shape = ShapeSeed(&budget).deserialize(document)?;
     let more = documents.next().is_some();
@@ -170,6 +181,7 @@ fn read_twice(
         shape: &shape,
         near: Position::line(1),
         lines: &lines,
+        inherited_tag: None,
         tags,
     };
     Ok((seed.deserialize(again)?, more))
@@ -212,6 +224,7 @@ struct Budget {
     bytes: Cell<usize>,
     nodes_max: usize,
     ignores_tags: bool,
+    allows_unsafe: bool,
 }
 
 impl Budget {
@@ -237,6 +250,8 @@ enum Shape {
     Scalar(usize),
     List(Vec<Shape>),
     Map(Vec<(Shape, Shape)>),
+    /// A list or a mapping that is tagged `!unsafe`.
+    Unsafe(Box<Shape>),
 }
 
 #[derive(Clone, Copy)]
@@ -330,6 +345,9 @@ impl<'de> Visitor<'de> for ShapeSeed<'_> {
         self.0.take(tag.len())?;
         let shape = inner.newtype_variant_seed(self)?;
         if !self.0.ignores_tags && !matches!(shape, Shape::Scalar(_)) {
+            if self.0.allows_unsafe && tag == "unsafe" {
+                return Ok(Shape::Unsafe(Box::new(shape)));
+            }
             return Err(A::Error::custom("a list or a mapping cannot have a tag"));
         }
         Ok(shape)
@@ -343,7 +361,8 @@ struct NodeSeed<'s> {
     /// The position of the key, used for lists and mappings.
     near: Position,
     lines: &'s Lines<'s>,
-    tags: Option<&'s RefCell<ScalarTags>>,
+    inherited_tag: Option<&'s str>,
+    tags: Option<&'s Tags>,
 }
 
 impl<'de> DeserializeSeed<'de> for NodeSeed<'_> {
@@ -355,6 +374,14 @@ impl<'de> DeserializeSeed<'de> for NodeSeed<'_> {
             Shape::Scalar(_) => self.scalar(deserializer),
             Shape::List(_) => deserializer.deserialize_seq(self),
             Shape::Map(_) => deserializer.deserialize_map(self),
+            Shape::Unsafe(shape) => {
+                let seed = NodeSeed {
+                    shape,
+                    inherited_tag: Some(INSIDE_UNSAFE),
+                    ..self
+                };
+                seed.deserialize(deserializer)
+            }
         }
     }
 }
@@ -371,8 +398,8 @@ impl NodeSeed<'_> {
         };
         let position = parse_position(&stopped.to_string()).unwrap_or(self.near);
         let style = self.lines.style(position);
-        if let Some((tags, tag)) = self.tags.zip(style.tag) {
-            tags.borrow_mut().insert(position, tag.to_owned());
+        if let Some((tags, tag)) = self.tags.zip(style.tag.or(self.inherited_tag)) {
+            tags.scalars.borrow_mut().insert(position, tag.to_owned());
         }
         let value = tag::resolve(text, style.plain, style.tag);
         let value = value.unwrap_or_else(|error| Value::Invalid(error.to_string()));

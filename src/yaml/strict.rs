@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 
 use super::anchors::find_syntax_error;
 use super::node::Node;
-use super::read::{ScalarTags, Unreadable, read_within};
+use super::read::{ScalarTags, Tags, Unreadable, read_within};
 
 /// Maximum number of nodes of a document with its aliases expanded.
 const NODES_MAX: usize = 400_000;
@@ -17,11 +17,24 @@ const NODES_MAX: usize = 400_000;
 ///
 /// The text is not valid, exceeds a limit, or has a second document.
 pub(crate) fn read_strictly(text: &str) -> Result<(Node, ScalarTags), Unreadable> {
+    read_document(text, false)
+}
+
+/// Does the same as [`read_strictly`], and also accepts Ansible's `!unsafe` on a list or a mapping.
+pub(super) fn read_with_unsafe(text: &str) -> Result<(Node, ScalarTags), Unreadable> {
+    read_document(text, true)
+}
+
+fn read_document(text: &str, allows_unsafe: bool) -> Result<(Node, ScalarTags), Unreadable> {
     let converted = from_json(text);
     let text = converted.as_deref().unwrap_or(text);
-    let tags = RefCell::default();
+    let tags = Tags {
+        scalars: RefCell::default(),
+        allows_unsafe,
+    };
     let (root, has_more) =
         read_within(text, NODES_MAX, Some(&tags)).map_err(|error| explain(text, error))?;
+
     if root.scalar().is_some()
         && let Some(slip) = find_slip(text, root.position.line)
     {
@@ -37,7 +50,7 @@ pub(crate) fn read_strictly(text: &str) -> Result<(Node, ScalarTags), Unreadable
             cause,
         ));
     }
-    Ok((root, tags.into_inner()))
+    Ok((root, tags.scalars.into_inner()))
 }
 
 /// Fails unless a text is JSON. YAML would take a comment, or the entry after a missing comma, for a part of a value.
@@ -122,6 +135,10 @@ fn explain(text: &str, mut error: Unreadable) -> Unreadable {
         let found = line.chars().nth(error.position.column.saturating_sub(1));
         if let Some(sign @ ('@' | '%' | '`' | '*')) = found {
             error.cause += &format!("; put a value that begins with {sign} in quotes");
+        } else if error.cause.contains("unexpected ':'")
+            || found == Some(':') && error.cause.contains("flow")
+        {
+            error.cause += "; put a value that begins or ends with : in quotes";
         }
     }
     error

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use minijinja::value::Value;
+use serde::{Deserialize, Serialize};
 
 use super::source;
 use super::text::invalid;
@@ -14,12 +15,39 @@ const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is ol
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostVariable(Arc<Mutex<HostFacts>>);
 
-#[derive(Debug, Default)]
-struct HostFacts {
-    name: Option<String>,
-    address: Option<String>,
-    /// The reason why there is no name.
-    failure: String,
+/// The name and the address of a host, as far as they are known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HostFacts {
+    pub(crate) name: Option<String>,
+    pub(crate) address: Option<String>,
+    /// The reason why the name or the address is missing.
+    pub(crate) failure: String,
+}
+
+impl HostFacts {
+    /// Returns the variable. An unknown field is an error where it is read, so that no default hides it.
+    pub(super) fn to_value(&self) -> Value {
+        let failure = if self.failure.is_empty() {
+            NO_ADDRESS
+        } else {
+            self.failure.as_str()
+        };
+        let to_field = |known: &Option<String>| match known {
+            Some(text) => Value::from(text),
+            None => Value::from(invalid(failure)),
+        };
+
+        Value::from_pairs([
+            ("address", to_field(&self.address)),
+            ("name", to_field(&self.name)),
+        ])
+    }
+}
+
+impl From<HostFacts> for HostVariable {
+    fn from(facts: HostFacts) -> Self {
+        Self(Arc::new(Mutex::new(facts)))
+    }
 }
 
 impl HostVariable {
@@ -30,6 +58,7 @@ impl HostVariable {
         match response {
             Ok(own) => {
                 facts.name = Some(own.host);
+                facts.failure.clear();
                 facts.address = own.address.or(facts.address.take());
             }
             Err(error) => {
@@ -43,23 +72,13 @@ impl HostVariable {
         Ok(())
     }
 
-    /// Returns the variable. An unknown field is an error where it is read, so that no default hides it.
+    /// Returns the daemon's last response.
+    pub(super) fn facts(&self) -> HostFacts {
+        self.lock().clone()
+    }
+
     pub(super) fn to_value(&self) -> Value {
-        let facts = self.lock();
-        let failure = if facts.name.is_some() {
-            NO_ADDRESS
-        } else {
-            facts.failure.as_str()
-        };
-        let fields = [("name", &facts.name), ("address", &facts.address)].map(|(name, known)| {
-            (
-                name,
-                known
-                    .as_deref()
-                    .map_or_else(|| Value::from(invalid(failure)), Value::from),
-            )
-        });
-        Value::from(std::collections::BTreeMap::from(fields))
+        self.lock().to_value()
     }
 
     fn lock(&self) -> MutexGuard<'_, HostFacts> {

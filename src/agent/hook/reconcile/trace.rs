@@ -1,7 +1,8 @@
 //! The keys behind an error of a template. An error names them and never has a value, which may be a password.
 //!
 //! The engine's values carry no origin, and it reads a node's fields without a context. So the thread of a rendering
-//! records what is read, and an error is matched against that.
+//! records what is read, and an error is matched against that. A text is recognized by the address of its bytes, which stays
+//! the same in variables, lists and arguments.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -18,6 +19,10 @@ use crate::user_file::excerpt;
 /// The number of keys that an error names if the origin of its value is unknown.
 const KEYS_MAX: usize = 3;
 
+/// The memory of derived texts below which unused ones are not looked for, and the memory that recording one takes.
+const SWEEP_BYTES_MIN: usize = 64 << 10;
+const RECORD_BYTES: usize = 64;
+
 thread_local! {
     static TRACE: RefCell<Trace> = RefCell::default();
 }
@@ -27,15 +32,54 @@ struct Trace {
     template: String,
     /// The values that were read, by their address.
     reads: HashMap<usize, Read>,
+    /// The texts that were made from values, by their address. Holding a text keeps its address from being reused.
+    derived: HashMap<usize, (Arc<str>, Origin)>,
+    /// The bytes that may be added to `derived` before its unused texts are dropped.
+    bytes_until_sweep: usize,
+    /// The address of the latest read.
+    latest: usize,
     clock: u64,
     /// The input of the step that failed.
     culprit: Option<Value>,
 }
 
 struct Read {
-    key: String,
+    key: Arc<str>,
     value: Arc<str>,
     time: u64,
+}
+
+/// The source of a text.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Origin {
+    /// The key whose value the text is, or was made from.
+    pub(super) key: Option<Arc<str>>,
+    /// Whether the template has said `| string`, and so knows that it is text.
+    pub(super) is_declared_text: bool,
+}
+
+impl Origin {
+    pub(super) fn from_key(key: &Arc<str>) -> Self {
+        Self {
+            key: Some(Arc::clone(key)),
+            is_declared_text: false,
+        }
+    }
+}
+
+impl Trace {
+    fn add_derived(&mut self, text: Arc<str>, origin: Origin) {
+        if self.bytes_until_sweep == 0 {
+            self.derived
+                .retain(|_, (held, _)| Arc::strong_count(held) > 1);
+            self.bytes_until_sweep = SWEEP_BYTES_MIN.max(self.derived.len() * RECORD_BYTES);
+        }
+
+        self.bytes_until_sweep = self
+            .bytes_until_sweep
+            .saturating_sub(text.len() + RECORD_BYTES);
+        self.derived.insert(text.as_ptr().addr(), (text, origin));
+    }
 }
 
 /// Begins the rendering of a template on this thread.
@@ -46,6 +90,11 @@ pub(super) fn begin(template: &str) {
     });
 }
 
+/// Releases the values that a rendering has read.
+pub(super) fn end() {
+    TRACE.take();
+}
+
 /// Returns the value of a node, and records the read.
 pub(in crate::agent::hook) fn read(node: &TreeNode) -> Option<Arc<str>> {
     let value = node.value.as_ref()?;
@@ -54,7 +103,7 @@ pub(in crate::agent::hook) fn read(node: &TreeNode) -> Option<Arc<str>> {
             .reads
             .entry(value.as_ptr().addr())
             .or_insert_with(|| Read {
-                key: excerpt(node.stored_key()),
+                key: excerpt(node.stored_key()).into(),
                 value: Arc::clone(value),
                 time: 0,
             });
@@ -66,11 +115,84 @@ pub(in crate::agent::hook) fn read(node: &TreeNode) -> Option<Arc<str>> {
 pub(in crate::agent::hook) fn read_again(value: &Arc<str>) -> Arc<str> {
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
+        trace.latest = value.as_ptr().addr();
         if let Some(read) = trace.reads.get_mut(&value.as_ptr().addr()) {
             read.time = trace.clock;
         }
     });
     Arc::clone(value)
+}
+
+/// Returns whether a value is the whole, unchanged value of a key.
+pub(super) fn is_key_value(value: &Value) -> bool {
+    let is_read =
+        |text: &str| TRACE.with_borrow(|trace| trace.reads.contains_key(&text.as_ptr().addr()));
+    value.as_str().is_some_and(is_read)
+}
+
+/// Returns what is known about the source of a text.
+pub(super) fn find_origin(value: &Value) -> Origin {
+    let Some(text) = value.as_str() else {
+        return Origin::default();
+    };
+
+    let address = text.as_ptr().addr();
+    TRACE.with_borrow(|trace| {
+        if let Some(read) = trace.reads.get(&address) {
+            return Origin::from_key(&read.key);
+        }
+        if let Some((_, origin)) = trace.derived.get(&address) {
+            return origin.clone();
+        }
+
+        // A macro or a `set` block returns a safe copy of what it has printed.
+        match trace.reads.get(&trace.latest) {
+            Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
+                Origin::from_key(&read.key)
+            }
+            Some(_) | None => Origin::default(),
+        }
+    })
+}
+
+/// Records the source of a text, and returns the text with a fixed address. Another value is returned as it is.
+pub(super) fn with_origin(value: Value, origin: &Origin) -> Value {
+    let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
+        return value;
+    };
+    TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
+
+    // MiniJinja stores a short text inline, unless it is safe or made from an `Arc`.
+    if value.is_safe() {
+        value
+    } else {
+        Value::from(text)
+    }
+}
+
+/// Returns a copy of the result of `| string`, so that other uses of its input are still checked.
+pub(super) fn declare_text(text: &Value, mut origin: Origin) -> Value {
+    let copy = match text.as_str() {
+        Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
+        Some(content) => Value::from(content),
+        None => text.clone(),
+    };
+    origin.is_declared_text = true;
+    with_origin(copy, &origin)
+}
+
+/// Returns the key of a text for a message, or else the key that was read last.
+pub(super) fn describe_origin(value: &Value) -> Option<String> {
+    value.as_str()?;
+    if let Some(key) = find_origin(value).key {
+        return Some(format!("key {key}"));
+    }
+    TRACE.with_borrow(|trace| {
+        Some(format!(
+            "last read: {}",
+            trace.reads.get(&trace.latest)?.key
+        ))
+    })
 }
 
 /// Records the input of a step that failed. The innermost step counts.
@@ -85,6 +207,12 @@ pub(super) fn describe() -> Option<String> {
     if let Some(read) = text.and_then(|text| trace.reads.get(&text.as_ptr().addr())) {
         return Some(format!("key {}", read.key));
     }
+    if let Some((_, origin)) = text.and_then(|text| trace.derived.get(&text.as_ptr().addr()))
+        && let Some(key) = &origin.key
+    {
+        return Some(format!("key {key}"));
+    }
+
     let mut reads: Vec<&Read> = trace.reads.values().collect();
     reads.sort_by_key(|read| Reverse(read.time));
     if let Some(read) = text.and_then(|text| find_source(text, &reads)) {

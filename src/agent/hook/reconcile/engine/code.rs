@@ -1,0 +1,203 @@
+//! Static questions about the bytecode of a template. MiniJinja is a stack machine: operands precede their instruction.
+
+use std::collections::BTreeSet;
+
+use minijinja::machinery::{Instruction, Instructions};
+use minijinja::value::Value;
+
+use super::rules::list_items;
+
+/// The instructions of a template or of one of its blocks. `pc` is the index of an instruction.
+#[derive(Clone, Copy)]
+pub(super) struct Code<'c, 's>(pub(super) &'c Instructions<'s>);
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "each question concerns a few of MiniJinja's instructions"
+)]
+impl<'c, 's> Code<'c, 's> {
+    pub(super) fn iter(self) -> impl Iterator<Item = (u32, &'c Instruction<'s>)> {
+        (0..).map_while(move |pc| Some((pc, self.0.get(pc)?)))
+    }
+
+    pub(super) fn line(self, pc: u32) -> usize {
+        self.0.get_line(pc).unwrap_or(1)
+    }
+
+    pub(super) fn constant(self, pc: u32) -> Option<&'c Value> {
+        match self.0.get(pc)? {
+            Instruction::LoadConst(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    pub(super) fn variable(self, pc: u32) -> Option<&'s str> {
+        match self.0.get(pc)? {
+            Instruction::Lookup(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Returns the instruction that has pushed an operand, unless a later operand has branches.
+    pub(super) fn find_operand(self, pc: u32, index: usize) -> Option<u32> {
+        let mut values_above = self.count_operands(pc)?.checked_sub(index + 1)?;
+        let mut producer = pc.checked_sub(1)?;
+        while values_above > 0 {
+            values_above = values_above - 1 + self.count_operands(producer)?;
+            producer = producer.checked_sub(1)?;
+        }
+        Some(producer)
+    }
+
+    /// Returns an operand that is a literal text.
+    pub(super) fn find_text_operand(self, pc: u32, index: usize) -> Option<&'c str> {
+        self.constant(self.find_operand(pc, index)?)?.as_str()
+    }
+
+    /// Returns the number of values that an instruction replaces by its one result.
+    pub(super) fn count_operands(self, pc: u32) -> Option<usize> {
+        use Instruction as I;
+
+        match *self.0.get(pc)? {
+            I::Lookup(_) | I::LoadConst(_) => Some(0),
+            I::GetAttr(_) | I::Neg | I::Not => Some(1),
+            I::Add | I::Sub | I::Mul | I::Div | I::IntDiv | I::Rem | I::Pow => Some(2),
+            I::Eq | I::Ne | I::Lt | I::Lte | I::Gt | I::Gte | I::In => Some(2),
+            I::GetItem | I::StringConcat => Some(2),
+            I::Slice => Some(4),
+            I::BuildList(count) | I::BuildTuple(count) => count,
+            I::BuildMap(pairs) | I::BuildKwargs(pairs) => Some(2 * pairs),
+            I::ApplyFilter(_, count, _)
+            | I::PerformTest(_, count, _)
+            | I::CallFunction(_, count)
+            | I::CallMethod(_, count)
+            | I::CallObject(count) => count.map(usize::from),
+            _ => None,
+        }
+    }
+
+    /// Returns how the result of an instruction is tested. Results that are always booleans are left out.
+    pub(super) fn find_truth_test(self, pc: u32) -> Option<TruthTest> {
+        use Instruction as I;
+
+        let is_boolean = matches!(
+            self.0.get(pc)?,
+            I::Eq | I::Ne | I::Lt | I::Lte | I::Gt | I::Gte | I::In | I::Not | I::PerformTest(..)
+        );
+        if is_boolean || self.count_operands(pc).is_none() {
+            return None;
+        }
+
+        let mut test = None;
+        let mut next = pc + 1;
+        loop {
+            match self.0.get(next) {
+                Some(I::JumpIfFalse(_) | I::JumpIfFalseOrPop(_) | I::Not) => {
+                    return Some(TruthTest::Condition);
+                }
+                Some(I::JumpIfTrueOrPop(target)) => {
+                    test = Some(TruthTest::Fallback);
+                    next = *target;
+                }
+                Some(I::Jump(target)) if *target > next => next = *target,
+                _ => return test,
+            }
+        }
+    }
+
+    /// Returns the variable and the fields that an instruction has read, such as `tls` and `.enabled`.
+    pub(super) fn find_path(self, pc: u32) -> Option<(&'s str, String)> {
+        let field = match self.0.get(pc)? {
+            Instruction::Lookup(name) => return Some((name, String::new())),
+            Instruction::GetAttr(name) => format!(".{name}"),
+            Instruction::GetItem => match self.find_text_operand(pc, 1) {
+                Some(name) => format!(".{name}"),
+                None => String::from("[...]"),
+            },
+            _ => return None,
+        };
+
+        let parent = self
+            .find_operand(pc, 0)
+            .and_then(|parent| self.find_path(parent));
+        let (variable, fields) = parent.unwrap_or(("(...)", String::new()));
+        Some((variable, fields + &field))
+    }
+
+    /// Adds the names that this code uses.
+    pub(super) fn collect_names(self, names: &mut Names<'s>) {
+        let mut macros = std::collections::BTreeMap::new();
+        for (pc, instruction) in self.iter() {
+            let operand = |index| self.variable(self.find_operand(pc, index)?);
+            match *instruction {
+                Instruction::Lookup(name) => {
+                    names.read.insert(name);
+                }
+                Instruction::StoreLocal(name) => {
+                    names.assigned.insert(name);
+                    names.add_copy(Some(name), self.variable(pc.saturating_sub(1)));
+                }
+                // The names of a macro's parameters are its last operand.
+                Instruction::BuildMacro(name, ..) => {
+                    macros.extend(self.constant(pc - 1).map(|list| (name, list)))
+                }
+                Instruction::CallFunction(name, _) => {
+                    names.called.insert(name);
+                    let parameters = macros.get(name).copied().into_iter().flat_map(list_items);
+                    for (index, parameter) in parameters.enumerate() {
+                        names.add_copy(parameter.as_str(), operand(index));
+                    }
+                }
+                Instruction::BuildKwargs(pairs) => {
+                    for pair in 0..pairs {
+                        names.add_copy(self.find_text_operand(pc, 2 * pair), operand(2 * pair + 1));
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// A use of the truth of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TruthTest {
+    Condition,
+    /// `value or other` outside of a condition, which passes any text on.
+    Fallback,
+}
+
+/// The names in a template, regardless of their scopes.
+#[derive(Default)]
+pub(super) struct Names<'s> {
+    pub(super) read: BTreeSet<&'s str>,
+    pub(super) assigned: BTreeSet<&'s str>,
+    pub(super) called: BTreeSet<&'s str>,
+    /// Each variable or parameter that gets the value of another variable, with that variable.
+    copies: BTreeSet<(String, &'s str)>,
+}
+
+impl<'s> Names<'s> {
+    fn add_copy(&mut self, target: Option<&str>, source: Option<&'s str>) {
+        self.copies.extend(target.map(str::to_owned).zip(source));
+    }
+
+    /// Returns the variables that the template never assigns, among `name` and those that it is copied from.
+    pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
+        let mut sources = BTreeSet::from([name]);
+        let mut pending = vec![name];
+        while let Some(wanted) = pending.pop() {
+            let copies = self.copies.range((wanted.to_owned(), "")..);
+            for (_, source) in copies.take_while(|(target, _)| target == wanted) {
+                if sources.insert(source) {
+                    pending.push(source);
+                }
+            }
+        }
+
+        let is_free = |source: &&str| {
+            !self.assigned.contains(source) && !matches!(*source, "loop" | "caller")
+        };
+        sources.into_iter().filter(is_free).collect()
+    }
+}

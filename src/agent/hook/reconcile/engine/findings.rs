@@ -1,0 +1,136 @@
+//! The type mistakes of the current rendering, and their messages.
+//!
+//! They are kept per thread, because MiniJinja reads the items of a value without any context.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use minijinja::value::Value;
+use minijinja::{Error, ErrorKind};
+
+use super::super::trace;
+
+/// Maximum number of warnings of one template.
+pub(super) const WARNINGS_MAX: usize = 20;
+
+thread_local! {
+    static FINDINGS: RefCell<Findings> = RefCell::default();
+}
+
+/// A use of a value that does not do what the template's author meant.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Mistake {
+    #[error(
+        "text is used as a number; convert it with `| int` or `| float`, or items with `| map('int')`"
+    )]
+    Arithmetic,
+    #[error("`+` joins two texts; write `| int` after each to add them, or `~` to join them")]
+    Addition,
+    #[error("`*` repeats a text; write `| int` after it to multiply, or `| string` to repeat it")]
+    Repetition,
+    #[error("text is compared with a number; convert it with `| int` or `| float`")]
+    NumberComparison,
+    #[error("text is compared with a boolean; convert it with `| bool`")]
+    BooleanComparison,
+    #[error(
+        "numbers are ordered as text, so 10 comes before 9; convert them with `| int` or `| map('int')`, or keep this order with `string`"
+    )]
+    TextOrder,
+    #[error(
+        "the text of a list or a mapping is used without parsing it; write `json(...)` around it, or move it to `vars`"
+    )]
+    Unparsed,
+    #[error(
+        "text is used as a list, which gives single characters; use `json(...)` or `| split(',')`, or `| list` for the characters"
+    )]
+    Characters,
+    #[error(
+        "the condition tests text, so it is true for \"false\" and \"0\" too; add `| bool` for a flag, or `!= ''` for any text"
+    )]
+    Condition,
+    #[error(
+        "the condition tests `{0}`, which is not defined; read a key with `get(KEY) | bool`, set it in `vars`, or add `| default(false)`"
+    )]
+    Undefined(String),
+}
+
+impl Mistake {
+    /// Returns the error that ends a rendering because of `value`.
+    pub(super) fn to_error(&self, value: &Value) -> Error {
+        explained(self.describe(value))
+    }
+
+    fn describe(&self, value: &Value) -> String {
+        match trace::describe_origin(value) {
+            Some(origin) => format!("{self} ({origin})"),
+            None => self.to_string(),
+        }
+    }
+}
+
+/// The cause of an error whose message is complete.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Explained(String);
+
+/// Returns an error whose message needs only the template's name and line.
+pub(super) fn explained(message: String) -> Error {
+    Error::new(ErrorKind::InvalidOperation, message.clone()).with_source(Explained(message))
+}
+
+/// The observations of one rendering.
+#[derive(Default)]
+pub(super) struct Findings {
+    pub(super) warnings: Vec<Warning>,
+    /// The first mapping that was listed in another order than it was written in.
+    pub(super) reordered: Option<MappingSource>,
+    /// The message for the first unusable variable that was read.
+    pub(super) unusable: Option<String>,
+}
+
+pub(super) struct Warning {
+    pub(super) line: usize,
+    mistake: Mistake,
+    pub(super) message: String,
+}
+
+/// The line that has built a mapping, and the key that it was parsed from.
+#[derive(Clone, Debug)]
+pub(super) struct MappingSource {
+    pub(super) line: usize,
+    pub(super) key: Option<Arc<str>>,
+}
+
+/// Returns the findings of this thread, and clears them.
+pub(super) fn take() -> Findings {
+    FINDINGS.take()
+}
+
+/// Reads or changes the findings of this thread.
+pub(super) fn update<T>(change: impl FnOnce(&mut Findings) -> T) -> T {
+    FINDINGS.with_borrow_mut(change)
+}
+
+/// Records a warning. A loop reports each mistake of a line once, with the first key.
+pub(super) fn warn(line: usize, mistake: Mistake, value: &Value) {
+    update(|findings| {
+        let is_same = |warning: &Warning| warning.line == line && warning.mistake == mistake;
+        if findings.warnings.len() >= WARNINGS_MAX || findings.warnings.iter().any(is_same) {
+            return;
+        }
+
+        findings.warnings.push(Warning {
+            line,
+            message: mistake.describe(value),
+            mistake,
+        });
+    });
+}
+
+/// Fails if the template has read an unusable variable.
+pub(super) fn check_usable() -> Result<(), Error> {
+    match update(|findings| findings.unusable.take()) {
+        Some(message) => Err(explained(message)),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,166 @@
+//! The template engine: from a template, keys and variables to a text and warnings. Pure.
+//!
+//! MiniJinja compiles a template to bytecode, into which `rewrite` inserts a `probe` at each operator, condition and filter.
+//! The probes apply the `rules` for type mistakes, and collect `findings`. They also keep the `order` of mappings, and the
+//! rule for `line_breaks`. `code` and `unknown` examine the bytecode without running it. `vars` has the typed variables.
+//!
+//! A value is data, and is never parsed as a template. The caller limits time and memory, and supplies a large stack.
+
+mod code;
+mod environment;
+mod error;
+mod findings;
+mod line_breaks;
+mod order;
+mod probe;
+mod program;
+mod rewrite;
+mod rules;
+mod unknown;
+mod vars;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use self::findings::WARNINGS_MAX;
+use self::probe::Mode;
+use self::program::{Program, Source};
+use super::host::HostFacts;
+use super::tree::Tree;
+use crate::agent::hook::subject::Api;
+use crate::yaml::report::escape_controls;
+
+pub(crate) use error::RenderError;
+pub(crate) use vars::{Vars, check_vars};
+
+/// The environment variables that templates may read.
+pub(super) type Variables = Arc<BTreeMap<String, String>>;
+
+/// The settings of a template.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Options {
+    pub(crate) is_ansible: bool,
+    /// Whether a type mistake is an error, and mappings keep their order.
+    pub(crate) is_strict: bool,
+}
+
+/// A template with all that it may read.
+pub(super) struct Input<'a> {
+    /// The name of the template in messages.
+    pub(super) name: &'a str,
+    pub(super) text: &'a str,
+    pub(super) options: Options,
+    pub(super) tree: &'a Arc<Tree>,
+    pub(super) environment: &'a Variables,
+    pub(super) vars: &'a Vars,
+    pub(super) host: &'a HostFacts,
+    /// A limit on MiniJinja's steps, for a caller that cannot limit time.
+    pub(super) fuel: Option<u64>,
+}
+
+/// A rendered template.
+#[derive(Debug)]
+pub(super) struct Output {
+    pub(super) text: String,
+    /// Lines of the form `NAME:LINE: MESSAGE`, which never contain a value.
+    pub(super) warnings: Vec<String>,
+}
+
+/// Renders a template.
+///
+/// # Errors
+///
+/// The template is not valid, uses a missing value, prints a control character from a key, or is strict and has a type mistake.
+pub(super) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
+    let Input { name, options, .. } = *input;
+    let mut warnings = check_header(name, input.text, options)?;
+    let source = Source::prepare(name, input.text, options)?;
+    let program = Program::compile(name, &source)?;
+
+    let mut engine = environment::build(input.tree, input.environment, options);
+    environment::adapt(&mut engine, input, &program.names);
+    let mode = Mode {
+        options,
+        sorts_mappings: !options.is_strict && !options.is_ansible,
+        marks_line_breaks: options.is_ansible && environment::reads_keys(&program.names),
+    };
+
+    let (result, findings) = program.run(&engine, input, mode);
+    let found = findings.warnings.iter();
+    warnings.extend(found.map(|warning| locate(name, warning.line, &warning.message)));
+    let text = match result {
+        Ok(text) => text,
+        Err(error) => return Err(RenderError { warnings, ..error }),
+    };
+
+    // The template may have sorted or only searched the items, so warn only if the written order gives another file.
+    if let Some(mapping) = findings.reordered {
+        let unsorted = Mode {
+            sorts_mappings: false,
+            ..mode
+        };
+        let (other, _) = program.run(&engine, input, unsorted);
+        if other.as_ref() != Ok(&text) {
+            warnings.push(locate(name, mapping.line, &order::describe(&mapping)));
+        }
+    }
+    Ok(Output { text, warnings })
+}
+
+/// Checks a template as far as that needs no keys, and returns the warnings.
+///
+/// # Errors
+///
+/// The template is not valid, or uses an unknown filter, test or function.
+pub(super) fn check(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
+    let mut warnings = check_header(name, text, options)?;
+    let source = Source::prepare(name, text, options)?;
+    let program = Program::compile(name, &source)?;
+    let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
+    let engine = environment::build(&no_keys, &Variables::default(), options);
+
+    // Templates of earlier releases and of Ansible's roles work with an unknown name in a branch that they never take.
+    let allows_unreached = !options.is_strict || options.is_ansible;
+    for code in program.list_code() {
+        for unknown in unknown::find(&engine, code, &program.names) {
+            let message = locate(name, unknown.line, &unknown.message);
+            if !(allows_unreached && unknown.is_conditional) {
+                return Err(RenderError::new(message));
+            }
+            warnings.push(message);
+        }
+    }
+
+    warnings.dedup();
+    warnings.truncate(WARNINGS_MAX);
+    Ok(warnings)
+}
+
+/// Checks only that a template in the default syntax compiles.
+pub(super) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
+    let source = Source::prepare(name, text, Options::default())?;
+    Program::compile(name, &source).map(drop)
+}
+
+/// Reports Ansible's header in a template that has another syntax.
+fn check_header(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
+    if options.is_ansible || !text.starts_with("#jinja2:") {
+        return Ok(Vec::new());
+    }
+
+    let message = "the `#jinja2:` header is only text in this syntax; set `syntax: ansible`, or remove the line";
+    let message = locate(name, 1, message);
+    if options.is_strict {
+        return Err(RenderError::new(message));
+    }
+    Ok(vec![message])
+}
+
+fn locate(name: &str, line: usize, message: &str) -> String {
+    format!("{name}:{line}: {}", escape_controls(message))
+}

@@ -1,0 +1,86 @@
+//! The order of mappings. A hook without `strict` sorts them by key, so that an upgrade from 0.3.0 changes no file.
+
+use std::sync::Arc;
+
+use minijinja::value::{Enumerator, Object, Value, ValueKind};
+
+use super::findings::{self, MappingSource};
+
+/// A mapping that is sorted by key, and records it when a template depends on that.
+#[derive(Debug)]
+struct Sorted {
+    pairs: Vec<(Value, Value)>,
+    /// The source of the mapping, if it was written in another order.
+    reordered: Option<MappingSource>,
+}
+
+impl Object for Sorted {
+    fn get_value(self: &Arc<Self>, wanted: &Value) -> Option<Value> {
+        let index = self
+            .pairs
+            .binary_search_by(|(key, _)| key.cmp(wanted))
+            .ok()?;
+        Some(self.pairs[index].1.clone())
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        if let Some(source) = &self.reordered {
+            findings::update(|findings| {
+                findings.reordered.get_or_insert_with(|| source.clone());
+            });
+        }
+
+        let mapping = Arc::clone(self);
+        let pairs = (0..self.pairs.len()).map(move |index| mapping.pairs[index].clone());
+        Enumerator::RevKeyValueIter(Box::new(pairs))
+    }
+
+    fn enumerator_len(self: &Arc<Self>) -> Option<usize> {
+        Some(self.pairs.len())
+    }
+}
+
+/// Sorts the top level of a mapping, and returns any other value as it is.
+pub(super) fn sort(value: Value, source: &MappingSource) -> Value {
+    if value.kind() != ValueKind::Map || value.is_kwargs() {
+        return value;
+    }
+    from_pairs(list_pairs(&value).collect(), source)
+}
+
+/// Builds a sorted mapping from pairs with distinct keys.
+pub(super) fn from_pairs(mut pairs: Vec<(Value, Value)>, source: &MappingSource) -> Value {
+    let mut reordered = None;
+    if !pairs.is_sorted_by_key(|(key, _)| key) {
+        pairs.sort_by(|(left, _), (right, _)| left.cmp(right));
+        reordered = Some(source.clone());
+    }
+    Value::from_object(Sorted { pairs, reordered })
+}
+
+/// Returns the keys and values of a mapping.
+pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)> + use<> {
+    let pairs = mapping
+        .as_object()
+        .and_then(|object| object.try_iter_pairs());
+    pairs.into_iter().flatten()
+}
+
+/// Runs a step whose result does not depend on the order of mappings.
+pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
+    let before = findings::update(|findings| findings.reordered.take());
+    let result = step();
+    findings::update(|findings| findings.reordered = before);
+    result
+}
+
+/// Returns the warning for a mapping whose order has changed the file.
+pub(super) fn describe(source: &MappingSource) -> String {
+    const MESSAGE: &str = "a mapping is sorted by name, which changes its order in the file; \
+        set `strict: true` to keep the written order, or sort it with `| dictsort`";
+
+    match &source.key {
+        Some(key) => format!("{MESSAGE} (key {key})"),
+        None => MESSAGE.to_owned(),
+    }
+}

@@ -1,0 +1,344 @@
+//! The probes that `rewrite` inserts. They apply the `rules`, and pass the origin of a text on to what is made from it.
+
+use std::fmt::Debug;
+
+use minijinja::value::{Object, Rest, Value, ValueKind, ValueOrKwargs};
+use minijinja::{Environment, Error, ErrorKind, State};
+
+use super::super::filters::CHECKED;
+use super::super::text::invalid;
+use super::super::trace::{self, Origin};
+use super::code::TruthTest;
+use super::findings::{self, MappingSource, Mistake};
+use super::rules::{Rules, is_list, is_number, list_items, require_number};
+use super::{Options, line_breaks, order};
+
+/// The name of the test that runs a [`Check`], and of the filter that runs an [`Action`].
+pub(super) const PROBE: &str = "__probe";
+
+/// The treatment of values in one rendering.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Mode {
+    pub(super) options: Options,
+    /// Whether literal and parsed mappings are sorted by key; see `order`.
+    pub(super) sorts_mappings: bool,
+    /// Whether the template has Ansible's syntax and also reads keys; see `line_breaks`.
+    pub(super) marks_line_breaks: bool,
+}
+
+impl Mode {
+    /// Returns whether the template has Ansible's syntax and only reads variables.
+    pub(super) fn is_plain_ansible(self) -> bool {
+        self.options.is_ansible && !self.marks_line_breaks
+    }
+
+    /// Returns a literal of the template as this mode needs it.
+    pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
+        if self.marks_line_breaks {
+            line_breaks::allow(value)
+        } else if self.sorts_mappings {
+            order::sort(value.clone(), &MappingSource { line, key: None })
+        } else {
+            value.clone()
+        }
+    }
+}
+
+/// A [`Check`] or an [`Action`] at one place in a template. It is the last argument of [`PROBE`].
+#[derive(Debug)]
+pub(super) struct Probe<T> {
+    pub(super) rules: Rules,
+    pub(super) mode: Mode,
+    pub(super) task: T,
+}
+
+impl<T: Debug + Send + Sync> Object for Probe<T> {}
+
+/// An inspection that changes no value. The first three get one value, and the others a tuple of operands.
+#[derive(Debug)]
+pub(super) enum Check {
+    Condition(Condition),
+    Field,
+    Iteration,
+    Addition,
+    Multiplication,
+    Remainder,
+    Arithmetic,
+    Equality,
+    Order,
+    Membership,
+    Subscript,
+}
+
+/// The source of a value whose truth is tested.
+#[derive(Debug)]
+pub(super) struct Condition {
+    pub(super) test: TruthTest,
+    /// The name of the value, if it is a bare variable.
+    pub(super) variable: Option<String>,
+    /// The name to report if the value is undefined.
+    pub(super) required: Option<String>,
+}
+
+/// A step that returns a value.
+#[derive(Debug)]
+pub(super) enum Action {
+    Filter(String),
+    Test(String),
+    Method(String),
+    Function(String),
+    /// Takes the tuple of an operator's operands, and its result.
+    Derive,
+    SortMapping,
+}
+
+/// Adds the test and the filter that run probes.
+pub(super) fn add(engine: &mut Environment<'_>) {
+    engine.add_test(
+        PROBE,
+        |state: &State, value: &Value, probe: &Probe<Check>| {
+            probe.check(state, value).map(|()| true)
+        },
+    );
+
+    engine.add_filter(PROBE, |state: &mut State, operands: Rest<ValueOrKwargs>| {
+        let mut operands = operands.into_values();
+        let last = operands.pop().unwrap_or_default();
+        let probe = last.downcast_object_ref::<Probe<Action>>();
+        let probe = probe.ok_or_else(|| invalid("this filter is internal"))?;
+
+        let result = probe.run(state, &operands);
+        findings::check_usable()?;
+        result
+    });
+}
+
+impl Probe<Check> {
+    fn check(&self, state: &State, value: &Value) -> Result<(), Error> {
+        let rules = self.rules;
+        let operand = |index| value.get_item_by_index(index).unwrap_or_default();
+
+        match &self.task {
+            Check::Condition(condition) => self.check_condition(state, condition, value),
+            Check::Field => rules.check_parsed(value),
+            Check::Iteration => rules.check_iterated(value),
+            Check::Addition => rules.check_addition(&operand(0), &operand(1)),
+            Check::Multiplication => rules.check_multiplication(&operand(0), &operand(1)),
+            // Other text before `%` is a format.
+            Check::Remainder if operand(0).as_str().is_some_and(|text| !is_number(text)) => Ok(()),
+            Check::Remainder | Check::Arithmetic => {
+                require_number(&operand(0))?;
+                require_number(&operand(1))
+            }
+            Check::Equality => rules.check_equality(&operand(0), &operand(1)),
+            Check::Order => rules.check_order(&operand(0), &operand(1)),
+            Check::Membership => rules.check_membership(&operand(0), &operand(1)),
+            Check::Subscript => rules.check_subscript(&operand(0), &operand(1)),
+        }
+    }
+
+    fn check_condition(
+        &self,
+        state: &State,
+        condition: &Condition,
+        value: &Value,
+    ) -> Result<(), Error> {
+        let variable = condition.variable.as_ref();
+        let undefined = if value.is_undefined() {
+            let unset = variable.filter(|name| state.lookup(name).is_none());
+            condition.required.as_ref().or(unset)
+        } else if is_function(value) {
+            // `if debug` finds the function of that name.
+            variable
+        } else {
+            None
+        };
+        if let Some(name) = undefined {
+            return self.rules.report(Mistake::Undefined(name.clone()), value);
+        }
+
+        match condition.test {
+            TruthTest::Condition => self.rules.check_condition(value),
+            TruthTest::Fallback => Ok(()),
+        }
+    }
+}
+
+impl Probe<Action> {
+    fn run(&self, state: &mut State, operands: &[Value]) -> Result<Value, Error> {
+        let input = operands.first().cloned().unwrap_or_default();
+        let arguments = operands.get(1..).unwrap_or_default();
+
+        match &self.task {
+            Action::Filter(name) => self.apply_filter(state, name, &input, operands),
+            Action::Test(name) => {
+                self.rules
+                    .check_test(to_short_name(name), &input, arguments)?;
+                let result = state.perform_test(name, operands);
+                result
+                    .map(Value::from)
+                    .map_err(|error| name_unknown(error, name))
+            }
+            Action::Method(name) => {
+                self.rules.check_method(name, &input, arguments)?;
+                let result = input.call_method(state, name, arguments)?;
+                Ok(self.derive(name, operands, result))
+            }
+            Action::Function(name) => self.call_function(state, name, &input, operands),
+            Action::Derive => {
+                let operands: Vec<Value> = list_items(&input).collect();
+                operands
+                    .iter()
+                    .try_for_each(|operand| self.rules.check_parsed(operand))?;
+                Ok(self.derive(
+                    "",
+                    &operands,
+                    arguments.first().cloned().unwrap_or_default(),
+                ))
+            }
+            Action::SortMapping => Ok(self.mode.prepare_literal(&input, self.rules.line)),
+        }
+    }
+
+    fn apply_filter(
+        &self,
+        state: &mut State,
+        name: &str,
+        input: &Value,
+        operands: &[Value],
+    ) -> Result<Value, Error> {
+        let short_name = to_short_name(name);
+        self.rules
+            .check_filter(short_name, input, operands.get(1..).unwrap_or_default())?;
+
+        let mut apply = |operands: &[Value]| state.apply_filter(name, operands);
+        let result = match short_name {
+            "replace" if self.mode.marks_line_breaks => apply(&line_breaks::remove_marks(operands)),
+            "dictsort" | "sort" | "tojson" => order::ignore_listing(|| apply(operands)),
+            _ => apply(operands),
+        };
+        let result = result.map_err(|error| name_unknown(error, name))?;
+        Ok(self.derive(short_name, operands, result))
+    }
+
+    fn call_function(
+        &self,
+        state: &mut State,
+        name: &str,
+        input: &Value,
+        operands: &[Value],
+    ) -> Result<Value, Error> {
+        let function = state.lookup(name).unwrap_or_default();
+        if !is_function(&function) {
+            // The template has given this name to a macro or a variable.
+            return function.call(state, operands);
+        }
+
+        if name == "range" {
+            operands.iter().try_for_each(require_number)?;
+        }
+        let result = function.call(state, operands)?;
+
+        let is_default = operands
+            .get(1)
+            .is_some_and(|default| minijinja::tests::is_sameas(default, &result));
+        Ok(match name {
+            "json" if !is_default => self.adopt_document(result, &trace::find_origin(input)),
+            "dict" if self.mode.sorts_mappings => {
+                self.mode.prepare_literal(&result, self.rules.line)
+            }
+            _ => result,
+        })
+    }
+
+    /// Returns the result of a step, with the origin and the allowed line breaks of its operands.
+    fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
+        if self.mode.is_plain_ansible() {
+            return result;
+        }
+        if self.mode.marks_line_breaks {
+            result = line_breaks::inherit(name, operands, result);
+        }
+
+        match operands {
+            [items, filter, ..] if name == "map" && is_list(items) => match filter.as_str() {
+                Some(filter) => list_items(items)
+                    .zip(list_items(&result))
+                    .map(|(item, mapped)| self.inherit_origin(filter, &item, mapped))
+                    .collect(),
+                None => result,
+            },
+            [input, ..] => self.inherit_origin(name, input, result),
+            [] => result,
+        }
+    }
+
+    fn inherit_origin(&self, name: &str, input: &Value, result: Value) -> Value {
+        if name == "string" {
+            return trace::declare_text(&result, trace::find_origin(input));
+        }
+        if input.as_str().is_none() || matches!(name, "default" | "d" | "ternary") {
+            return result;
+        }
+
+        let origin = trace::find_origin(input);
+        if matches!(name, "from_json" | "from_yaml") {
+            self.adopt_document(result, &origin)
+        } else if origin.key.is_none() {
+            result
+        } else if let Some(parts) = result.downcast_object_ref::<Vec<Value>>() {
+            parts
+                .iter()
+                .map(|part| trace::with_origin(part.clone(), &origin))
+                .collect()
+        } else {
+            trace::with_origin(result, &origin)
+        }
+    }
+
+    /// Gives the texts of a parsed document its origin, and its mappings their order. The parsers bound the depth.
+    fn adopt_document(&self, document: Value, origin: &Origin) -> Value {
+        if is_list(&document) {
+            return list_items(&document)
+                .map(|item| self.adopt_document(item, origin))
+                .collect();
+        }
+        if document.kind() != ValueKind::Map {
+            return trace::with_origin(document, origin);
+        }
+
+        let pairs = order::list_pairs(&document)
+            .map(|(key, item)| (key, self.adopt_document(item, origin)));
+        if !self.mode.sorts_mappings {
+            return Value::from_pairs(pairs);
+        }
+        let source = MappingSource {
+            line: self.rules.line,
+            key: origin.key.clone(),
+        };
+        order::from_pairs(pairs.collect(), &source)
+    }
+}
+
+/// Returns whether a value is a built-in function. A macro is not.
+pub(super) fn is_function(value: &Value) -> bool {
+    value.kind() == ValueKind::Plain
+}
+
+/// Returns the name of a filter or a test without a prefix such as `ansible.builtin.`.
+fn to_short_name(name: &str) -> &str {
+    let name = name.strip_prefix(CHECKED).unwrap_or(name);
+    name.strip_prefix("ansible.builtin.").unwrap_or(name)
+}
+
+/// Adds the name to the error for an unknown filter or test, unless that is about an argument, as of `map`.
+fn name_unknown(error: Error, name: &str) -> Error {
+    let is_unknown = matches!(
+        error.kind(),
+        ErrorKind::UnknownFilter | ErrorKind::UnknownTest
+    );
+    if is_unknown && error.detail().is_none() && !name.starts_with(CHECKED) {
+        return Error::new(error.kind(), name.to_owned());
+    }
+    error
+}

@@ -1,0 +1,434 @@
+//! The rules that recognize a type mistake from the operands of an operator, a filter or a test.
+//!
+//! They look at the values, because the same expression can be correct: `if get(KEY)` is right for a path, and wrong for `false`.
+
+use minijinja::Error;
+use minijinja::value::{Value, ValueKind};
+use serde::de::IgnoredAny;
+
+use super::super::trace;
+use super::Options;
+use super::findings::{self, Mistake};
+
+/// The number of items from which the type of a collection is judged.
+const SAMPLE_ITEMS: usize = 64;
+
+/// Filters and tests that take a number.
+#[rustfmt::skip]
+const OF_NUMBER: &[&str] = &["abs", "divisibleby", "even", "odd", "pluralize", "round"];
+
+/// Filters that take a list, and are of no use for a text.
+#[rustfmt::skip]
+const OF_LIST: &[&str] = &[
+    "batch", "flatten", "groupby", "join", "map", "max", "min", "reject", "rejectattr", "select", "selectattr", "slice",
+    "sort", "sum", "unique",
+];
+
+/// Filters and tests whose arguments are lists too.
+#[rustfmt::skip]
+const OF_LISTS: &[&str] = &[
+    "chain", "difference", "intersect", "product", "subset", "superset", "symmetric_difference", "union", "zip", "zip_longest",
+];
+
+/// Other filters that would work on the items of a collection.
+#[rustfmt::skip]
+const OF_COLLECTION: &[&str] = &[
+    "attr", "combine", "count", "dict2items", "dictsort", "first", "items", "items2dict", "last", "length", "list", "reverse",
+    "values",
+];
+
+/// The result of a rule: an error only if the mistake ends the rendering.
+type Checked = Result<(), Error>;
+
+/// The rules, as they apply at one line of a template.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rules {
+    pub(super) line: usize,
+    pub(super) options: Options,
+}
+
+impl Rules {
+    /// Fails in a strict hook, and otherwise records a warning.
+    pub(super) fn report(self, mistake: Mistake, value: &Value) -> Checked {
+        if self.options.is_strict {
+            return Err(mistake.to_error(value));
+        }
+        findings::warn(self.line, mistake, value);
+        Ok(())
+    }
+
+    /// Returns whether a value is a text of some form. Ansible's templates may use their own texts as Ansible lets them.
+    fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
+        value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
+    }
+
+    /// Does the same as [`Self::is_text`], unless the template has said `| string`.
+    fn is_unintended_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
+        self.is_text(value, has_form) && !trace::find_origin(value).is_declared_text
+    }
+
+    pub(super) fn check_condition(self, value: &Value) -> Checked {
+        if self.is_text(value, means_false) {
+            return self.report(Mistake::Condition, value);
+        }
+        if self.is_text(value, |text| matches!(text.trim(), "[]" | "{}" | "null")) {
+            return self.report(Mistake::Unparsed, value);
+        }
+
+        // The result is right until someone turns the flag off, so even a strict hook only warns.
+        if self.is_text(value, means_true) && is_from_key(value) {
+            findings::warn(self.line, Mistake::Condition, value);
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_addition(self, left: &Value, right: &Value) -> Checked {
+        for (text, other) in pair_texts(left, right) {
+            if other.is_number() {
+                return require_number(text);
+            }
+            if is_list(other) || other.as_str().is_some_and(is_collection_text) {
+                self.check_parsed(text)?;
+            }
+
+            let adds_numbers = other.as_str().is_some_and(is_number)
+                && self.is_unintended_text(text, is_number)
+                && !trace::find_origin(other).is_declared_text;
+            if adds_numbers {
+                return self.report(Mistake::Addition, text);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_multiplication(self, left: &Value, right: &Value) -> Checked {
+        for (text, other) in pair_texts(left, right) {
+            if other.as_str().is_some() {
+                let count = if self.is_text(text, is_number) {
+                    text
+                } else {
+                    other
+                };
+                return require_number(count);
+            }
+
+            // A template's own `'0' * width` is padding. A key may have a unit, as in `512M`.
+            let is_quantity = |written: &str| {
+                if is_from_key(text) {
+                    is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
+                } else {
+                    is_number(written) && written != "0"
+                }
+            };
+            if self.is_unintended_text(text, is_quantity) {
+                return self.report(Mistake::Repetition, text);
+            }
+            self.check_parsed(text)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_equality(self, left: &Value, right: &Value) -> Checked {
+        for (text, other) in pair_texts(left, right) {
+            // A field of a document may have either type, but a key is always text.
+            if other.is_number() && (self.is_text(text, is_number) || trace::is_key_value(text)) {
+                return self.report(Mistake::NumberComparison, text);
+            }
+
+            // `get(KEY, false) != false` is a correct test for a missing key.
+            let is_flag_comparison = other.kind() == ValueKind::Bool
+                && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
+            if is_flag_comparison {
+                return self.report(Mistake::BooleanComparison, text);
+            }
+
+            if is_list(other) || other.kind() == ValueKind::Map {
+                self.check_parsed(text)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the operands of `<`, `<=`, `>` or `>=`.
+    pub(super) fn check_order(self, left: &Value, right: &Value) -> Checked {
+        for (text, other) in pair_texts(left, right) {
+            if other.is_number() {
+                return self.report(Mistake::NumberComparison, text);
+            }
+            if other.kind() == ValueKind::Bool {
+                return self.report(Mistake::BooleanComparison, text);
+            }
+        }
+        self.check_sorted([left.clone(), right.clone()].into_iter())
+    }
+
+    /// Checks values that are put in order. Texts of equal width, such as dates, already have the right one.
+    fn check_sorted(self, values: impl Iterator<Item = Value>) -> Checked {
+        let mut texts = Vec::new();
+        let mut has_number = false;
+        for value in values {
+            if value.is_number() {
+                has_number = true;
+            } else if let Some(number) = value.as_str().and_then(parse_number) {
+                texts.push((value, number));
+            } else {
+                return Ok(());
+            }
+        }
+
+        if has_number && let Some((text, _)) = texts.first() {
+            return self.report(Mistake::NumberComparison, text);
+        }
+
+        let mut candidates = texts.iter().map(|(text, _)| text);
+        let culprit =
+            candidates.find(|text| is_from_key(text) && self.is_unintended_text(text, is_number));
+        let Some(culprit) = culprit.cloned() else {
+            return Ok(());
+        };
+
+        texts.sort_by(|(left, _), (right, _)| left.cmp(right));
+        if texts.is_sorted_by_key(|(_, number)| *number) {
+            return Ok(());
+        }
+        self.report(Mistake::TextOrder, &culprit)
+    }
+
+    /// Checks `item in container`.
+    pub(super) fn check_membership(self, item: &Value, container: &Value) -> Checked {
+        if let Some(text) = container.as_str() {
+            if item.is_number() && !is_collection_text(text) {
+                return self.report(Mistake::NumberComparison, container);
+            }
+            return self.check_parsed(container);
+        }
+
+        // A list such as `[true, 'true']` provides for both types.
+        let sample = || list_items(container).take(SAMPLE_ITEMS);
+        if sample().any(|candidate| candidate.kind() == item.kind()) {
+            return Ok(());
+        }
+        sample().try_for_each(|candidate| self.check_equality(item, &candidate))
+    }
+
+    /// Checks `container[index]`.
+    pub(super) fn check_subscript(self, container: &Value, index: &Value) -> Checked {
+        if container.kind() == ValueKind::Map {
+            let is_missing = container
+                .get_item(index)
+                .is_ok_and(|item| item.is_undefined());
+            if is_missing {
+                self.check_membership(index, container)?;
+            }
+            return Ok(());
+        }
+
+        if self.is_text(index, is_number) {
+            self.report(Mistake::Arithmetic, index)?;
+        }
+        self.check_parsed(container)
+    }
+
+    /// Checks a value of which a part or the length is taken.
+    pub(super) fn check_parsed(self, value: &Value) -> Checked {
+        if self.is_unintended_text(value, is_collection_text) && is_from_key(value) {
+            return self.report(Mistake::Unparsed, value);
+        }
+        Ok(())
+    }
+
+    /// Checks a value whose items are used.
+    pub(super) fn check_iterated(self, value: &Value) -> Checked {
+        if self.is_unintended_text(value, is_collection_text) {
+            return self.report(Mistake::Unparsed, value);
+        }
+        if self.is_unintended_text(value, |text| !text.is_empty()) && is_from_key(value) {
+            return self.report(Mistake::Characters, value);
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_test(self, name: &str, input: &Value, arguments: &[Value]) -> Checked {
+        match (name, arguments) {
+            ("eq" | "equalto" | "==" | "ne" | "!=" | "sameas", [other]) => {
+                self.check_equality(input, other)
+            }
+            ("lt" | "lessthan" | "<" | "le" | "<=", [other]) => self.check_order(input, other),
+            ("gt" | "greaterthan" | ">" | "ge" | ">=", [other]) => self.check_order(input, other),
+            ("in", [container]) => self.check_membership(input, container),
+            ("contains", [item]) => self.check_membership(item, input),
+            ("true" | "false", []) => self.check_equality(input, &Value::from(name == "true")),
+            ("truthy" | "falsy", []) => self.check_condition(input),
+            ("any" | "all", []) => self.check_selection(list_items(input), &[]),
+            _ => self.check_operand_types(name, input, arguments),
+        }
+    }
+
+    pub(super) fn check_filter(self, name: &str, input: &Value, arguments: &[Value]) -> Checked {
+        self.check_operand_types(name, input, arguments)?;
+        if name == "ternary" {
+            return self.check_condition(input);
+        }
+        if input.as_object().is_none() {
+            return Ok(());
+        }
+
+        let attribute = || find_keyword(arguments, "attribute");
+        match (name, arguments) {
+            ("sort" | "min" | "max", _) => self.check_sorted(list_fields(input, attribute())),
+            ("dictsort", _) if find_keyword(arguments, "by").as_str() == Some("value") => {
+                self.check_sorted(list_items(input).filter_map(|key| input.get_item(&key).ok()))
+            }
+            // With a text as `start`, `sum` joins texts.
+            ("sum", [] | [_]) if find_keyword(arguments, "start").as_str().is_none() => {
+                list_fields(input, attribute()).try_for_each(|item| require_number(&item))
+            }
+            ("select" | "reject", test) => self.check_selection(list_items(input), test),
+            ("selectattr" | "rejectattr", [path, test @ ..]) => {
+                self.check_selection(list_fields(input, path.clone()), test)
+            }
+            ("map", [filter, rest @ ..]) => match filter.as_str() {
+                Some(filter) => {
+                    list_items(input).try_for_each(|item| self.check_filter(filter, &item, rest))
+                }
+                None => Ok(()),
+            },
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn check_method(self, name: &str, subject: &Value, arguments: &[Value]) -> Checked {
+        match (name, arguments) {
+            ("join" | "extend", [items]) => self.check_iterated(items),
+            ("get", [key, ..]) => self.check_subscript(subject, key),
+            ("items" | "keys" | "values" | "index" | "count", _) => self.check_parsed(subject),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the texts among the operands of a filter or a test.
+    fn check_operand_types(self, name: &str, input: &Value, arguments: &[Value]) -> Checked {
+        let mut operands = std::iter::once(input).chain(arguments);
+        if OF_LISTS.contains(&name) {
+            operands.try_for_each(|list| self.check_iterated(list))
+        } else if OF_LIST.contains(&name) {
+            self.check_iterated(input)
+        } else if OF_COLLECTION.contains(&name) {
+            self.check_parsed(input)
+        } else if OF_NUMBER.contains(&name)
+            && let Some(text) = operands.find(|operand| self.is_text(operand, is_number))
+        {
+            self.report(Mistake::Arithmetic, text)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks items that are selected by a test and its arguments, or else by their truth.
+    fn check_selection(self, mut items: impl Iterator<Item = Value>, test: &[Value]) -> Checked {
+        items.try_for_each(|item| match test {
+            [name, arguments @ ..] => {
+                self.check_test(name.as_str().unwrap_or_default(), &item, arguments)
+            }
+            [] => self.check_condition(&item),
+        })
+    }
+}
+
+/// Fails for a text, with the remedy. It precedes operations that fail for a text even without `strict`.
+pub(super) fn require_number(value: &Value) -> Checked {
+    if value.as_str().is_some() {
+        return Err(Mistake::Arithmetic.to_error(value));
+    }
+    Ok(())
+}
+
+/// Returns each operand that is a text, with the other operand.
+fn pair_texts<'v>(
+    left: &'v Value,
+    right: &'v Value,
+) -> impl Iterator<Item = (&'v Value, &'v Value)> {
+    let pairs = [(left, right), (right, left)].into_iter();
+    pairs.filter(|(text, _)| text.as_str().is_some())
+}
+
+/// Returns the items of a list or the keys of a mapping, and nothing for another value.
+pub(super) fn list_items(value: &Value) -> impl Iterator<Item = Value> + use<> {
+    let items = value.as_object().and_then(|object| object.try_iter());
+    items.into_iter().flatten()
+}
+
+/// Returns the field at a path such as `a.b` of each item; without a path, the items.
+fn list_fields(list: &Value, path: Value) -> impl Iterator<Item = Value> {
+    // Of several paths for `sort`, the first decides.
+    let paths = path.to_string();
+    let first = paths.split(',').next().unwrap_or_default();
+    let steps: Vec<Value> = first
+        .split_terminator('.')
+        .map(|step| {
+            step.parse::<usize>()
+                .map_or_else(|_| Value::from(step), Value::from)
+        })
+        .collect();
+
+    list_items(list).map(move |item| {
+        let follow = |parent: Value, step| parent.get_item(step).unwrap_or_default();
+        steps.iter().fold(item, follow)
+    })
+}
+
+/// Returns an argument that was passed by name, or undefined.
+fn find_keyword(arguments: &[Value], name: &str) -> Value {
+    let keywords = arguments.last().filter(|last| last.is_kwargs());
+    keywords
+        .and_then(|keywords| keywords.get_attr(name).ok())
+        .unwrap_or_default()
+}
+
+fn is_from_key(value: &Value) -> bool {
+    trace::find_origin(value).key.is_some()
+}
+
+pub(super) fn is_list(value: &Value) -> bool {
+    matches!(value.kind(), ValueKind::Seq | ValueKind::Iterable)
+}
+
+fn parse_number(text: &str) -> Option<f64> {
+    text.trim()
+        .parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite())
+}
+
+pub(super) fn is_number(text: &str) -> bool {
+    parse_number(text).is_some()
+}
+
+fn is_among(text: &str, words: &[&str]) -> bool {
+    let text = text.trim();
+    words.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
+fn means_false(text: &str) -> bool {
+    is_among(text, &["false", "no", "off", "0", "0.0"])
+}
+
+fn means_true(text: &str) -> bool {
+    is_among(text, &["true", "yes", "on"])
+}
+
+fn is_flag(text: &str) -> bool {
+    means_false(text) || means_true(text) || text == "1"
+}
+
+/// Returns whether a text is a list or a mapping in JSON or YAML. `[::1]` and `[section]` are not.
+fn is_collection_text(text: &str) -> bool {
+    let text = text.trim();
+    match text.as_bytes() {
+        [b'[', .., b']'] | [b'{', .., b'}'] => {
+            text.contains(',') || serde_json::from_str::<IgnoredAny>(text).is_ok()
+        }
+        [b'-', b' ', ..] => text.contains("\n- "),
+        _ => false,
+    }
+}

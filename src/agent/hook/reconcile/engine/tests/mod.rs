@@ -1,0 +1,48 @@
+mod functions;
+mod mistakes;
+mod vars;
+
+use super::*;
+
+const LENIENT: Options = Options {
+    is_ansible: false,
+    is_strict: false,
+};
+const STRICT: Options = Options {
+    is_ansible: false,
+    is_strict: true,
+};
+const ANSIBLE: Options = Options {
+    is_ansible: true,
+    is_strict: true,
+};
+
+/// Renders the template `t` of a hook for `/s`, on the host `w1`.
+fn render_with(
+    text: &str,
+    options: Options,
+    keys: &[(&str, &str)],
+    vars: &[&str],
+) -> Result<Output, RenderError> {
+    let mut tree = Tree::empty("/s", Api::V2, 1);
+    for (key, value) in keys {
+        tree.assume(key, Some(value.as_bytes()), &mut Default::default());
+    }
+    let host = HostFacts {
+        name: Some(String::from("w1")),
+        ..HostFacts::default()
+    };
+    let vars: Vec<String> = vars.iter().map(ToString::to_string).collect();
+    let vars = Vars::load(&vars, &tree, &host)?;
+
+    render(&Input {
+        name: "t",
+        text,
+        options,
+        tree: &Arc::new(tree),
+        environment: &Arc::new([(String::from("SITE"), String::from("a"))].into()),
+        vars: &vars,
+        host: &host,
+        fuel: Some(100_000),
+    })
+}

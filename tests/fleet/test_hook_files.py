@@ -152,3 +152,62 @@ def test_a_file_in_memory_is_not_copied_to_a_disk(host):
         assert os.listdir(directory) == ["secret"]
         assert to_backup(host, f"{directory}/secret").exists() == (run("stat", "-fc", "%T", host.state) == "tmpfs\n")
         host.kill()
+
+
+def test_replacing_a_link_gives_nobody_more_access(host):
+    # The mode and the group of the target's directory, the target's mode, and the expected mode. The target belongs to 0:2.
+    cases = {
+        "private": (0o755, 0, 0o600, 0o600),
+        "group": (0o755, 0, 0o640, 0o640),
+        "setuid": (0o755, 0, 0o4777, 0o755),
+        "closed-directory": (0o700, 0, 0o644, 0o600),
+        "directory-of-its-group": (0o710, 2, 0o644, 0o640),
+        "directory-of-another-group": (0o750, 3, 0o644, 0o600),
+        "dangling": (0o755, 0, None, 0o644),
+        "dangling-in-closed-directory": (0o700, 0, None, 0o600),
+        "acl": (0o755, 0, 0o600, 0o640),
+    }
+    links = host.folder / "conf.d"
+    for name, (directory_mode, group, mode, _) in cases.items():
+        target = host.folder / name / "target"
+        target.parent.mkdir()
+        target.parent.chmod(directory_mode)
+        os.chown(target.parent, 0, group)
+        if mode:
+            target.write_text("old")
+            os.chown(target, 0, 2)
+            target.chmod(mode)
+        (links / name).symlink_to(f"../{name}/target")
+    run("setfacl", "-m", "u:nobody:r", host.folder / "acl/target")
+
+    start(host, *({"dest": links / name} for name in cases))
+    host.wait_for_count("serves", "one")
+
+    for name, (*_, expected) in cases.items():
+        assert (links / name).lstat().st_mode & 0o7777 == expected, name
+        assert f"warning: {links / name} is a symbolic link" in host.read_log()
+    assert (links / "group").stat().st_gid == 2
+    assert {"user:nobody:r--", "group::---"} <= set(run("getfacl", "-c", links / "acl").split())
+    assert (host.folder / "private/target").read_text() == "old"
+
+
+def test_a_template_that_is_being_copied_is_not_deployed_empty(host):
+    source = host.hook_file.with_name("app.j2")
+    source.write_text("one")
+    source.chmod(0o644)
+    host.put("unused")
+    host.configure(templates=[{"dest": str(host.file), "source": source.name}]).start().wait_for("up to date", "one")
+
+    def has_warned():
+        # Truncate it anew, so that a slow test does not use up the time to settle.
+        source.write_text("")
+        return "app.j2 has become empty" in host.read_log()
+
+    wait_for(has_warned, "the hook warns")
+    source.write_text("two")
+    host.wait_for_count("serves", "two")
+    assert host.count("begins", "") == 0
+
+    # A template that stays empty is meant to be.
+    source.write_text("")
+    host.wait_for_count("serves", "")

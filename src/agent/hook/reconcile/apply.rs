@@ -121,7 +121,7 @@ pub(super) enum ApplyError {
     Relapse(u64, Outcome),
     #[error("{0}")]
     Return(Loss),
-    /// The services could not be withdrawn, for this reason.
+    /// The command could not begin, for a reason that is not the fault of the change, such as a failed withdrawal.
     #[error("postponed: {0}")]
     Postponed(String),
     #[error("stopped waiting for the service, since the keys give other files")]

@@ -56,8 +56,19 @@ impl Attempt {
         let Some(check) = self.plan.hook_check() else {
             return Ok(());
         };
+
+        match &change.installed {
+            Some(installed) if installed.is_intact() => return Ok(()),
+            // The running service may have saved its old settings during the withdrawal.
+            Some(_) => {
+                let reason = "another program has changed a new file after its check";
+                return Err(ApplyError::Postponed(reason.to_owned()));
+            }
+            None => {}
+        }
+
         let is_command_due = change.needs_command() || self.record.is_command_pending;
-        if change.installed.is_some() || !is_command_due {
+        if !is_command_due {
             return Ok(());
         }
 
@@ -65,12 +76,13 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         let new = std::mem::take(&mut change.new);
-        let (installed, new) =
+        let (mut installed, new) =
             in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
         change.new = new;
 
         let outcome = self.execute(Arc::new(check)).await;
         if outcome.is_success() {
+            installed.mark_passed();
             change.installed = Some(installed);
             return Ok(());
         }

@@ -144,8 +144,12 @@ impl FileSet {
     pub(super) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
-                let was_written = record.find_written(dest).is_some_and(|digest| good.has(digest));
-                let is_edited = matches!(Entry::read(dest), Ok(found @ Entry::File { .. }) if !found.has_content_of(good));
+                let written = record.find_written(dest);
+                let was_written = written.is_some_and(|digest| good.has(digest));
+                let is_edited = match Entry::read(dest) {
+                    Ok(found @ Entry::File { .. }) => !found.has_content_of(good),
+                    Ok(Entry::Absent | Entry::Link(_)) | Err(_) => false,
+                };
                 !(was_written && is_edited)
             });
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::output::{self, KEPT, NewFile, WriteError};
+use super::output::{self, KEPT, NewFile, Signature, WriteError};
 use super::plan::StatePlan;
 use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
 
@@ -23,6 +23,8 @@ const FORMAT: u32 = 1;
 pub(super) struct UncheckedFiles {
     plan: Arc<StatePlan>,
     dests: Vec<PathBuf>,
+    /// The new files as they were when the check passed.
+    passed: Signature,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,7 +45,11 @@ impl UncheckedFiles {
     pub(super) fn install(plan: Arc<StatePlan>, new: &[NewFile]) -> Result<Self, WriteError> {
         let path = to_journal_path(&plan);
         let dests = new.iter().map(|file| file.dest.clone()).collect();
-        let unchecked = Self { plan, dests };
+        let unchecked = Self {
+            plan,
+            dests,
+            passed: Signature::new(),
+        };
 
         let mut files = BTreeMap::new();
         for file in new {
@@ -63,6 +69,15 @@ impl UncheckedFiles {
             file.install().map_err(|error| file.error(error))?;
         }
         Ok(unchecked)
+    }
+
+    pub(super) fn mark_passed(&mut self) {
+        self.passed = output::signature(&self.dests);
+    }
+
+    /// Returns whether the files are still those that have passed the check.
+    pub(super) fn is_intact(&self) -> bool {
+        self.passed == output::signature(&self.dests)
     }
 
     /// Keeps the new files, durably.

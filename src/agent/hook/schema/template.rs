@@ -188,6 +188,7 @@ fn template(node: &Node) -> Result<Template, Expected> {
             "no `check`",
         ));
     }
+
     let dest = optional(node, "dest", dest_path)?;
     Ok(Template {
         dest: dest.ok_or_else(|| Expected::inside("dest", node, KEYS, "no `dest`"))?,

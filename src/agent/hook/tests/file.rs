@@ -300,3 +300,69 @@ fn a_setting_without_an_effect_gets_a_warning() {
         );
     }
 }
+
+const TEMPLATE_HOOK: &str = "key: [/a, /b]\ntemplates: [{dest: /f, inline: x}]\n";
+
+#[test]
+fn the_digest_text_of_a_template_is_that_of_0_3_0_unless_a_later_key_is_used() {
+    let describe = |text: &str| format!("{:?}", parse(text).expect("a hook"));
+    let released = "templates: [Template { text: Inline(\"x\"), dest: \"/f\", mode: None, owner: None, check: None, \
+        check_dir: None, creates_dirs: false }], once: false, wait: Wait { min: 1s, max: 10s }, warnings: [] }";
+
+    // A warning that 0.3.0 lacks must not change the text either.
+    assert!(describe(&format!("{TEMPLATE_HOOK}command: cat {{{{path}}}}")).ends_with(released));
+
+    for line in ["vars: /a/v", "strict: true", "check: [x]", "drift: report"] {
+        assert!(
+            !describe(&format!("{TEMPLATE_HOOK}{line}")).ends_with(released),
+            "{line}"
+        );
+    }
+    assert!(!describe(&TEMPLATE_HOOK.replace("x}", "x, syntax: ansible}")).ends_with(released));
+}
+
+#[test]
+fn vars_keep_their_order_and_make_a_hook_strict() {
+    let read = |lines: &str| {
+        parse(&format!("{TEMPLATE_HOOK}{lines}"))
+            .expect("a hook")
+            .files
+    };
+
+    let files = read("vars: [b/all.yml, '/a/${host}.yml']");
+    let keys: Vec<_> = files.vars.iter().map(|key| key.for_host("w1")).collect();
+    assert_eq!(keys, ["/b/all.yml", "/a/w1.yml"]);
+
+    assert!(files.is_strict);
+    assert!(!read("").is_strict);
+    assert!(!read("vars: /a/v\nstrict: false").is_strict);
+}
+
+#[test]
+fn an_invalid_setting_of_the_files_names_what_is_expected() {
+    for (line, expected) in [
+        ("vars: [/ab/v]", "a key that the hook watches"),
+        ("vars: [/a/_v]", "begins with _"),
+        ("vars: [/a/../c]", "without //"),
+        ("vars: [/a/$host]", "other than ${host}"),
+        ("vars: ['/a/{{ host }}']", "other than ${host}"),
+        ("vars: [/a/*.yml]", "without a pattern"),
+        ("vars: [/a/v, a/v]", "only once"),
+        ("vars: {port: 80}", "a YAML or JSON document"),
+        ("vars: []", "from 1 to 64"),
+        ("strict: maybe", "true or false"),
+        ("check: []", "a shell command line"),
+        ("drift: ignore", "restore or report"),
+    ] {
+        let found = problems(&format!("{TEMPLATE_HOOK}{line}")).concat();
+        assert!(
+            found.starts_with("3: ") && found.contains(expected),
+            "{line}: {found}"
+        );
+    }
+
+    assert_eq!(
+        problems(&format!("{STATE_HOOK}check: [x]")),
+        ["4: `check` needs `templates`"]
+    );
+}

@@ -187,11 +187,16 @@ impl Reader {
                     "is encrypted by Ansible Vault; store the secret in a key, and read it with `get`",
                 );
             }
-            None | Some("!" | "!!str") if self.refuses_templates && has_template(text) => {
+            None | Some("!!str") if self.refuses_templates && has_template(text) => {
                 return unusable(HAS_TEMPLATE);
             }
             None | Some("!unsafe" | INSIDE_UNSAFE) if is_plain => self.resolve(text, line),
-            None | Some("!" | "!!str" | "!unsafe" | INSIDE_UNSAFE) => None,
+            Some("!unsafe") if self.resolve(text, line).is_some() => {
+                return unusable(
+                    "is a number or a flag whose quotes Ansible ignores after `!unsafe`; remove the tag",
+                );
+            }
+            None | Some("!!str" | "!unsafe" | INSIDE_UNSAFE) => None,
             Some("!!bool") => parse_bool(text).map(Typed::Bool),
             Some("!!int") => resolve_number(text, line),
             Some("!!float") => text.replace('_', "").parse().ok().map(Typed::Float),

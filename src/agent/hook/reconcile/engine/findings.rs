@@ -45,6 +45,14 @@ pub(super) enum Mistake {
     )]
     Characters,
     #[error(
+        "`ls` and `tree` find nothing below a key that holds a list or a mapping; write `json(get(KEY))`"
+    )]
+    NotDirectory,
+    #[error(
+        "`loop.previtem` and `loop.nextitem` are always undefined in this hook; set `strict: true`"
+    )]
+    AdjacentItem,
+    #[error(
         "the condition tests text, so it is true for \"false\" and \"0\" too; add `| bool` for a flag, or `!= ''` for any text"
     )]
     Condition,

@@ -49,6 +49,13 @@ pub(crate) struct Options {
     pub(crate) is_strict: bool,
 }
 
+impl Options {
+    /// Returns whether a hook of 0.3.0 may have these options, so that its files must stay the same.
+    fn keeps_released_output(self) -> bool {
+        !self.is_strict && !self.is_ansible
+    }
+}
+
 /// A template with all that it may read.
 pub(super) struct Input<'a> {
     /// The name of the template in messages.
@@ -86,7 +93,7 @@ pub(super) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     environment::adapt(&mut engine, input, &program.names);
     let mode = Mode {
         options,
-        sorts_mappings: !options.is_strict && !options.is_ansible,
+        sorts_mappings: options.keeps_released_output(),
         marks_line_breaks: options.is_ansible && environment::reads_keys(&program.names),
     };
 

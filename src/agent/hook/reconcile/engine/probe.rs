@@ -54,10 +54,12 @@ pub(super) struct Probe<T> {
 
 impl<T: Debug + Send + Sync> Object for Probe<T> {}
 
-/// An inspection that changes no value. The first three get one value, and the others a tuple of operands.
+/// An inspection that changes no value. The first four get one value, and the others a tuple of operands.
 #[derive(Debug)]
 pub(super) enum Check {
     Condition(Condition),
+    /// A mistake that is certain once it is reached.
+    Known(Mistake),
     Field,
     Iteration,
     Addition,
@@ -120,6 +122,7 @@ impl Probe<Check> {
 
         match &self.task {
             Check::Condition(condition) => self.check_condition(state, condition, value),
+            Check::Known(mistake) => rules.report(mistake.clone(), value),
             Check::Field => rules.check_parsed(value),
             Check::Iteration => rules.check_iterated(value),
             Check::Addition => rules.check_addition(&operand(0), &operand(1)),

@@ -108,6 +108,7 @@ impl<'s> Program<'s> {
             mode,
             names: &self.names,
             vars: input.vars,
+            tree: input.tree,
             engine,
         };
         let body = rewriter.rewrite(Code(&self.body));

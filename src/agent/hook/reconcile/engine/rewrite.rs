@@ -6,9 +6,12 @@ use minijinja::Environment;
 use minijinja::machinery::{Instruction, Instructions};
 use minijinja::value::Value;
 
+use super::super::trace;
+use super::super::tree::Tree;
 use super::code::{Code, Names, TruthTest};
+use super::findings::Mistake;
 use super::probe::{Action, Check, Condition, Mode, PROBE, Probe};
-use super::rules::Rules;
+use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 
 /// The slot in which MiniJinja caches the lookup of [`PROBE`], which is the only filter and test of rewritten code.
@@ -19,6 +22,7 @@ pub(super) struct Rewriter<'a, 's> {
     pub(super) mode: Mode,
     pub(super) names: &'a Names<'s>,
     pub(super) vars: &'a Vars,
+    pub(super) tree: &'a Tree,
     pub(super) engine: &'a Environment<'s>,
 }
 
@@ -34,6 +38,11 @@ impl<'s> Rewriter<'_, 's> {
                 mode: self.mode,
                 line: code.line(pc),
             };
+            if let Some(value) = self.find_listed_value(code, pc) {
+                patch.instructions.push(Instruction::LoadConst(value));
+                patch.check_top(Check::Known(Mistake::NotDirectory));
+                patch.instructions.push(Instruction::DiscardTop);
+            }
             patch.replace(code, pc, instruction);
             if let Some(test) = code.find_truth_test(pc) {
                 patch.check_top(Check::Condition(self.describe_condition(code, pc, test)));
@@ -65,6 +74,20 @@ impl<'s> Rewriter<'_, 's> {
             }
         }
         rewritten
+    }
+
+    /// Returns the text of a list that `ls('KEY')` takes for a directory. A computed key may be any leaf of a recursive walk.
+    fn find_listed_value(&self, code: Code<'_, 's>, pc: u32) -> Option<Value> {
+        let Instruction::CallFunction("ls" | "tree", _) = code.0.get(pc)? else {
+            return None;
+        };
+
+        let key = self.tree.watched(code.find_text_operand(pc, 0)?).ok()?;
+        let node = self.tree.find(&key)?;
+        if node.is_dir || !is_collection_text(node.value.as_ref()?) {
+            return None;
+        }
+        trace::read(node).map(Value::from)
     }
 
     /// Decides whether a tested value may be undefined. A missing key, an optional field of JSON and an omitted argument may.
@@ -117,6 +140,15 @@ impl<'s> Patch<'s> {
             I::CallMethod(name, count) => self.call(Action::Method(name.to_owned()), count),
             I::CallFunction(name @ ("json" | "dict" | "range"), count) => {
                 self.call(Action::Function(name.to_owned()), count);
+            }
+            // 0.3.0 lacks these fields, so a template that tests them would change its file.
+            I::GetAttr("previtem" | "nextitem")
+                if self.mode.options.keeps_released_output()
+                    && code.variable(pc - 1) == Some("loop") =>
+            {
+                self.check_top(Check::Known(Mistake::AdjacentItem));
+                self.instructions
+                    .extend([I::DiscardTop, I::LoadConst(Value::UNDEFINED)]);
             }
             I::Slice => self.derive(I::Slice, 4),
             I::Mul if self.mode.marks_line_breaks => self.derive(I::Mul, 2),

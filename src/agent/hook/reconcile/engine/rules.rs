@@ -7,8 +7,8 @@ use minijinja::value::{Value, ValueKind};
 use serde::de::IgnoredAny;
 
 use super::super::trace;
-use super::Options;
 use super::findings::{self, Mistake};
+use super::{Options, order};
 
 /// The number of items from which the type of a collection is judged.
 const SAMPLE_ITEMS: usize = 64;
@@ -204,7 +204,7 @@ impl Rules {
         }
 
         // A list such as `[true, 'true']` provides for both types.
-        let sample = || list_items(container).take(SAMPLE_ITEMS);
+        let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
         }
@@ -422,7 +422,7 @@ fn is_flag(text: &str) -> bool {
 }
 
 /// Returns whether a text is a list or a mapping in JSON or YAML. `[::1]` and `[section]` are not.
-fn is_collection_text(text: &str) -> bool {
+pub(super) fn is_collection_text(text: &str) -> bool {
     let text = text.trim();
     match text.as_bytes() {
         [b'[', .., b']'] | [b'{', .., b'}'] => {

@@ -146,6 +146,15 @@ fn a_text_keeps_its_key_while_many_others_come_and_go() {
 }
 
 #[test]
+fn the_adjacent_items_of_a_loop_need_strict() {
+    let text = "{% for n in [1, 2] %}{{ loop.previtem | default('-') }}{% endfor %}";
+    let output = render(text, LENIENT).expect(text);
+    assert_eq!(output.text, "--");
+    assert!(output.warnings.concat().contains("`strict: true`"));
+    assert_eq!(render(text, STRICT).expect(text).text, "-1");
+}
+
+#[test]
 fn the_header_of_ansible_needs_its_syntax() {
     let text = "#jinja2: trim_blocks: True\na\n";
     let output = render_with(text, LENIENT, &[], &[]).expect("rendered");

@@ -19,6 +19,8 @@ pub(crate) enum Typed {
     Integer(i128),
     Float(f64),
     Text(String),
+    /// A date without quotes, such as `2025-01-31`.
+    Date(String),
     List(Vec<Typed>),
     /// The pairs in their order. A repeated key has its first place and its last value.
     Map(Vec<(Typed, Typed)>),
@@ -216,6 +218,7 @@ impl Reader {
             }
             ".nan" | ".NaN" | ".NAN" => Some(Typed::Float(f64::NAN)),
             _ if self.is_json && text.contains(['e', 'E']) => text.parse().ok().map(Typed::Float),
+            _ if is_date(text) => Some(Typed::Date(text.to_owned())),
             _ if is_timestamp(text) => Some(Typed::Unusable {
                 line,
                 reason: "is a timestamp, which Ansible would print in another form; put it in quotes",
@@ -227,6 +230,13 @@ impl Reader {
 
 fn has_template(text: &str) -> bool {
     text.contains("{{") || text.contains("{%") || text.contains("{#") && text.contains("#}")
+}
+
+fn is_date(text: &str) -> bool {
+    let has_only_digits = text
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'-');
+    has_only_digits && text.split('-').map(str::len).eq([4, 2, 2])
 }
 
 /// Returns whether a text is a date with a time, such as `2001-12-14T21:59:43Z`.

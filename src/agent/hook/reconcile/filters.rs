@@ -8,30 +8,19 @@ use base64::engine::general_purpose::STANDARD;
 use minijinja::value::{Kwargs, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
 
-use super::memory::{reserve, reserve_format, reserve_items, reserve_parts};
 use super::text::{
-    Layout, as_text, check_complete, check_defined, check_size, find_control, invalid,
-    is_printable, keywords, measure_text,
+    as_text, check_complete, check_defined, check_size, find_control, invalid, is_printable,
+    keywords,
 };
 use super::{ansible, quote, trace};
 
-/// The prefix of the name of a checked filter.
-pub(super) const CHECKED: &str = "__checked_";
-
-/// The filter for each operand of `~`.
-pub(super) const OPERAND: &str = "__operand";
+pub(super) use super::text::{CHECKED, OPERAND};
 
 /// The function for the subject of a slice.
 pub(super) const DEFINED: &str = "__defined";
 
 /// The function that records whether a loop broke at its first item, and returns the previous record.
 pub(super) const BROKE: &str = "__broke";
-
-/// The layout of `pprint`.
-pub(super) const PRETTY: Layout = Layout {
-    indent: 4,
-    has_values: true,
-};
 
 /// Filters whose input is used as text.
 #[rustfmt::skip]
@@ -102,7 +91,8 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
             check_defined(state, argument)?;
         }
     }
-    reserve_filter(state, name, &arguments)?;
+    arguments.iter().try_for_each(check_text)?;
+
     match (name, arguments.as_mut_slice()) {
         ("join", [input, rest @ ..]) => join(state, input, &keywords(rest, &["d", "attribute"])?),
         ("map", [_, filter, ..]) if filter.as_str().is_some_and(is_checked) => {
@@ -123,7 +113,6 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
                     "break_on_hyphens",
                 ],
             )?;
-            reserve_wrapped(state, &input.to_string(), &options)?;
             let is_own = is_printable(input) && !options.has("wrapstring");
             let lines = state.apply_filter(name, &[input.to_string().into(), options.into()])?;
             Ok(if is_own {
@@ -132,7 +121,12 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
                 lines
             })
         }
-        ("tojson", _) => {
+        ("pprint", [input, ..]) => {
+            *input = ansible::sort_keys(input);
+            state.apply_filter(name, &arguments)
+        }
+        ("tojson", [input, ..]) => {
+            *input = ansible::sort_keys(input);
             let json = state.apply_filter(name, &arguments)?;
             check_text(&json)?;
             Ok(Value::from_safe_string(quote::escape_for_yaml(
@@ -148,47 +142,6 @@ fn check_text(value: &Value) -> Result<(), Error> {
     check_size(value.as_str().map_or(0, str::len))
 }
 
-/// Fails for an argument that is too long once the engine turns it into text.
-fn check_as_text(state: &State, arguments: &[Value]) -> Result<(), Error> {
-    let check = |argument| Layout::default().measure(state, argument).map(drop);
-    arguments.iter().try_for_each(check)
-}
-
-/// Fails if the result of a filter would not fit.
-fn reserve_filter(state: &State, name: &str, arguments: &[Value]) -> Result<(), Error> {
-    let [input, rest @ ..] = arguments else {
-        return Ok(());
-    };
-    check_text(input)?;
-    if OF_TEXT.contains(&name) || name == "join" {
-        check_as_text(state, rest)?;
-    }
-    let text = input.as_str().unwrap_or_default();
-    match name {
-        "split" => reserve_parts(state, text, rest.first().and_then(Value::as_str)),
-        "lines" => reserve_parts(state, text, Some("\n")),
-        "format" => reserve_format(state, text, '%', rest),
-        "pprint" => PRETTY.measure(state, input).map(drop),
-        "tojson" => {
-            let indent = keywords(rest, &["indent"])?.peek::<Option<Value>>("indent")?;
-            let indent = indent.and_then(|indent| indent.as_usize()).unwrap_or(0);
-            Layout { indent, ..PRETTY }.measure(state, input).map(drop)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Fails if the words and lines of `wordwrap` would not fit.
-fn reserve_wrapped(state: &State, text: &str, options: &Kwargs) -> Result<(), Error> {
-    let width = options.peek::<Option<usize>>("width")?.unwrap_or(79).max(1);
-    let separator = options
-        .peek::<Option<&str>>("wrapstring")?
-        .map_or(1, str::len);
-    let lines = 2 * text.len() / width + text.lines().count();
-    reserve_items(state, lines + text.matches([' ', '-']).count())?;
-    reserve(state, lines.saturating_mul(separator))
-}
-
 fn join(state: &mut State, input: &Value, options: &Kwargs) -> Result<Value, Error> {
     let mut items = input.clone();
     if let Some(attribute) = options.get::<Option<Value>>("attribute")? {
@@ -200,23 +153,11 @@ fn join(state: &mut State, input: &Value, options: &Kwargs) -> Result<Value, Err
         .unwrap_or_else(|| Value::from(""));
     options.assert_all_used()?;
     let items = as_texts(state, &items)?;
-    check_joined(state, &items, &separator)?;
     state.apply_filter("join", &[items, separator])
-}
-
-/// Fails if the items, each with a separator, are too long a text.
-fn check_joined(state: &State, items: &Value, separator: &Value) -> Result<(), Error> {
-    let separator = measure_text(state, separator)?;
-    let mut total = 0;
-    items.try_iter()?.try_for_each(|item| {
-        total += measure_text(state, &item)? + separator;
-        check_size(total - separator)
-    })
 }
 
 fn as_texts(state: &mut State, list: &Value) -> Result<Value, Error> {
     check_defined(state, list)?;
-    reserve_items(state, list.len().unwrap_or(0))?;
     list.try_iter()?.map(|item| as_text(state, &item)).collect()
 }
 
@@ -235,20 +176,6 @@ fn call_method(
     });
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
     check_text(value)?;
-    if value.as_str().is_some() {
-        check_as_text(state, &arguments)?;
-    }
-    match (name, value.as_str()) {
-        ("split", Some(text)) => {
-            reserve_parts(state, text, arguments.first().and_then(Value::as_str))?
-        }
-        ("join", Some(_)) => arguments
-            .iter()
-            .try_for_each(|items| check_joined(state, items, value))?,
-        ("splitlines", Some(text)) => reserve_parts(state, text, Some("\n"))?,
-        ("format", Some(text)) => reserve_format(state, text, '{', &arguments)?,
-        _ => {}
-    }
     minijinja_contrib::pycompat::unknown_method_callback(state, value, name, &arguments)
 }
 
@@ -276,6 +203,7 @@ fn add_conversions(engine: &mut Environment<'static>) {
         let values = keys.map(|key| value.get_item(&key));
         values.collect::<Result<Vec<_>, Error>>().map(Value::from)
     });
+
     engine.add_filter("b64encode", |text: &str| STANDARD.encode(text));
     engine.add_filter("b64decode", |text: &str| {
         let bytes = STANDARD
@@ -283,6 +211,7 @@ fn add_conversions(engine: &mut Environment<'static>) {
             .map_err(|_| invalid("a value is not valid Base64"))?;
         String::from_utf8(bytes).map_err(invalid)
     });
+
     engine.add_filter("wordcount", |text: String| {
         let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
         words.filter(|word| !word.is_empty()).count()
@@ -333,3 +262,9 @@ fn escape(value: &Value) -> Value {
         Value::from(text)
     }
 }
+
+/// The layout of `pprint`.
+pub(super) const PRETTY: super::text::Layout = super::text::Layout {
+    indent: 4,
+    has_values: true,
+};

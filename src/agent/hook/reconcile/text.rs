@@ -13,6 +13,138 @@ const DEPTH_MAX: usize = 150;
 /// Maximum size of a rendered file, and of a text in a template, in bytes.
 pub(in crate::agent::hook) const TEXT_BYTES_MAX: usize = 32 << 20;
 
+/// The prefix of the name of a checked filter.
+pub(super) const CHECKED: &str = "__checked_";
+
+/// The filter for each operand of `~`.
+pub(super) const OPERAND: &str = "__operand";
+
+/// Returns an error of a template.
+pub(in crate::agent::hook) fn invalid(reason: impl fmt::Display) -> Error {
+    Error::new(ErrorKind::InvalidOperation, reason.to_string())
+}
+
+/// Returns all arguments by name; `names` are those of the positional ones.
+pub(super) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Error> {
+    let mut all = Vec::new();
+    for (index, argument) in arguments.iter().enumerate() {
+        if argument.is_kwargs() {
+            for name in argument.try_iter()? {
+                all.push((name.to_string(), argument.get_item(&name)?));
+            }
+        } else {
+            let name = names
+                .get(index)
+                .ok_or_else(|| invalid("too many arguments"))?;
+            all.push((String::from(*name), argument.clone()));
+        }
+    }
+    Ok(all.into_iter().collect())
+}
+
+/// Fails if a text of this size is too long.
+pub(in crate::agent::hook) fn check_size(bytes: usize) -> Result<(), Error> {
+    if bytes > TEXT_BYTES_MAX {
+        return Err(invalid(format!(
+            "a text is longer than {} MiB",
+            TEXT_BYTES_MAX >> 20
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if a value at this depth is nested too deeply.
+pub(super) fn check_depth(depth: usize) -> Result<(), Error> {
+    if depth > DEPTH_MAX {
+        return Err(invalid("a value is nested too deeply"));
+    }
+    Ok(())
+}
+
+/// Returns the first line break or control character, other than a tab.
+pub(in crate::agent::hook) fn find_control(text: &str) -> Option<char> {
+    text.chars().find(|letter| {
+        letter.is_control() && *letter != '\t' || matches!(letter, '\u{2028}' | '\u{2029}')
+    })
+}
+
+/// Whether all line breaks in a value are the template's own, or allowed by `| safe`.
+pub(in crate::agent::hook) fn is_printable(value: &Value) -> bool {
+    value.is_safe() || value.as_str().and_then(find_control).is_none()
+}
+
+/// Fails for a missing value. The result of `x if false` is empty, not missing.
+pub(super) fn check_defined(state: &mut State, value: &Value) -> Result<(), Error> {
+    if value.is_undefined() {
+        state.format(value.clone())?;
+    }
+    Ok(())
+}
+
+/// Fails for a missing value at any depth of lists and mappings.
+pub(super) fn check_complete(state: &mut State, value: &Value, depth: usize) -> Result<(), Error> {
+    let kind = value.kind();
+    if !matches!(kind, ValueKind::Seq | ValueKind::Iterable | ValueKind::Map)
+        || value.downcast_object_ref::<TreeNode>().is_some()
+    {
+        return check_defined(state, value);
+    }
+    check_depth(depth)?;
+
+    for item in value.try_iter()? {
+        state.consume_fuel(1)?;
+        let item = if kind == ValueKind::Map {
+            value.get_item(&item)?
+        } else {
+            item
+        };
+        check_complete(state, &item, depth + 1)?;
+    }
+    Ok(())
+}
+
+/// Prepares a value for use as text: a boolean is in lower case, as in JSON; null and missing values are errors.
+pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
+    check_complete(state, value, 0)?;
+    check_size(value.as_str().map_or(0, str::len))?;
+    if value.is_none() {
+        return Err(invalid(
+            "a value is null; check it first, or use `| default('', true)`",
+        ));
+    }
+    if value.kind() == ValueKind::Bool {
+        return Ok(Value::from(value.is_true().to_string()));
+    }
+    Ok(value.clone())
+}
+
+/// Prints a value, which may add no line unless it is marked as safe.
+pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Result<(), Error> {
+    // The engine has refused a missing value; this one is empty.
+    if value.is_undefined() {
+        return Ok(());
+    }
+    let text = as_text(state, value)?.to_string();
+    let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
+    match find_control(&text).filter(|_| is_checked) {
+        Some('\n' | '\r') if find_control(text.trim_end()).is_none() => Err(invalid(
+            "a value ends in a line break, as the output of echo does; write `| trim` after it, or `| safe` to keep it",
+        )),
+        Some('\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}') => Err(invalid(
+            "a value has a line break; write `| safe` after it if it may have several lines, or `| trim` before other filters \
+             if it only ends in one",
+        )),
+        Some(letter) => Err(invalid(format!(
+            "a value has the control character U+{:04X}; write `| safe` after it if it may",
+            u32::from(letter)
+        ))),
+        None if matches!(state.auto_escape(), AutoEscape::Html | AutoEscape::Json) => {
+            minijinja::escape_formatter(out, state, value)
+        }
+        None => Ok(out.write_str(&text)?),
+    }
+}
+
 /// The bytes that the engine builds for one unit of fuel.
 pub(super) const BYTES_PER_FUEL: usize = 64;
 
@@ -73,134 +205,5 @@ impl Layout {
             self.add(&item, depth + 1, total)?;
         }
         Ok(())
-    }
-}
-
-/// Returns an error of a template.
-pub(in crate::agent::hook) fn invalid(reason: impl fmt::Display) -> Error {
-    Error::new(ErrorKind::InvalidOperation, reason.to_string())
-}
-
-/// Returns all arguments by name; `names` are those of the positional ones.
-pub(super) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Error> {
-    let mut all = Vec::new();
-    for (index, argument) in arguments.iter().enumerate() {
-        if argument.is_kwargs() {
-            for name in argument.try_iter()? {
-                all.push((name.to_string(), argument.get_item(&name)?));
-            }
-        } else {
-            let name = names
-                .get(index)
-                .ok_or_else(|| invalid("too many arguments"))?;
-            all.push((String::from(*name), argument.clone()));
-        }
-    }
-    Ok(all.into_iter().collect())
-}
-
-/// Fails if a text of this size is too long.
-pub(in crate::agent::hook) fn check_size(bytes: usize) -> Result<(), Error> {
-    if bytes > TEXT_BYTES_MAX {
-        return Err(invalid(format!(
-            "a text is longer than {} MiB",
-            TEXT_BYTES_MAX >> 20
-        )));
-    }
-    Ok(())
-}
-
-/// Returns the first line break or control character, other than a tab.
-pub(in crate::agent::hook) fn find_control(text: &str) -> Option<char> {
-    text.chars().find(|letter| {
-        letter.is_control() && *letter != '\t' || matches!(letter, '\u{2028}' | '\u{2029}')
-    })
-}
-
-/// Whether all line breaks in a value are the template's own, or allowed by `| safe`.
-pub(in crate::agent::hook) fn is_printable(value: &Value) -> bool {
-    value.is_safe() || value.as_str().and_then(find_control).is_none()
-}
-
-/// Fails for a missing value. The result of `x if false` is empty, not missing.
-pub(super) fn check_defined(state: &mut State, value: &Value) -> Result<(), Error> {
-    if value.is_undefined() {
-        state.format(value.clone())?;
-    }
-    Ok(())
-}
-
-/// Fails for a missing value at any depth of lists and mappings.
-pub(super) fn check_complete(state: &mut State, value: &Value, depth: usize) -> Result<(), Error> {
-    let kind = value.kind();
-    if !matches!(kind, ValueKind::Seq | ValueKind::Iterable | ValueKind::Map)
-        || value.downcast_object_ref::<TreeNode>().is_some()
-    {
-        return check_defined(state, value);
-    }
-    if depth > DEPTH_MAX {
-        return Err(invalid("a value is nested too deeply"));
-    }
-    for item in value.try_iter()? {
-        state.consume_fuel(1)?;
-        let item = if kind == ValueKind::Map {
-            value.get_item(&item)?
-        } else {
-            item
-        };
-        check_complete(state, &item, depth + 1)?;
-    }
-    Ok(())
-}
-
-/// Prepares a value for use as text: a boolean is in lower case, as in JSON; null and missing values are errors.
-pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
-    check_complete(state, value, 0)?;
-    measure_text(state, value)?;
-    if value.is_none() {
-        return Err(invalid(
-            "a value is null; check it first, or use `| default('', true)`",
-        ));
-    }
-    if value.kind() == ValueKind::Bool {
-        return Ok(Value::from(value.is_true().to_string()));
-    }
-    Ok(value.clone())
-}
-
-/// Returns the size of a value as text; fails if that is too long.
-pub(super) fn measure_text(state: &State, value: &Value) -> Result<usize, Error> {
-    // In a list, a node is printed with its value.
-    let layout = Layout {
-        has_values: value.downcast_object_ref::<TreeNode>().is_none(),
-        indent: 0,
-    };
-    layout.measure(state, value)
-}
-
-/// Prints a value, which may add no line unless it is marked as safe.
-pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Result<(), Error> {
-    // The engine has refused a missing value; this one is empty.
-    if value.is_undefined() {
-        return Ok(());
-    }
-    let text = as_text(state, value)?.to_string();
-    let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
-    match find_control(&text).filter(|_| is_checked) {
-        Some('\n' | '\r') if find_control(text.trim_end()).is_none() => Err(invalid(
-            "a value ends in a line break, as the output of echo does; write `| trim` after it, or `| safe` to keep it",
-        )),
-        Some('\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}') => Err(invalid(
-            "a value has a line break; write `| safe` after it if it may have several lines, or `| trim` before other filters \
-             if it only ends in one",
-        )),
-        Some(letter) => Err(invalid(format!(
-            "a value has the control character U+{:04X}; write `| safe` after it if it may",
-            u32::from(letter)
-        ))),
-        None if matches!(state.auto_escape(), AutoEscape::Html | AutoEscape::Json) => {
-            minijinja::escape_formatter(out, state, value)
-        }
-        None => Ok(out.write_str(&text)?),
     }
 }

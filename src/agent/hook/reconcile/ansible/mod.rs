@@ -1,120 +1,165 @@
-//! The filters of Ansible. Pure.
+//! Ansible's filters and tests, and `syntax: ansible`. Pure.
+//!
+//! In that syntax, a template gives the bytes of ansible-core 2.19, or an error. `source` applies the whitespace rules, `operators`
+//! adapts the bytecode, `output` prints values, and `python`, `mutable` and `methods` give them Python's behavior.
+//!
+//! Each module of filters has up to two tables. `COMMON` is for every syntax. `EXACT` replaces filters that the default syntax
+//! also has, and whose results there must not change.
 
+mod call;
+mod conditions;
+mod encoding;
+mod format;
 mod json;
+mod libyaml;
+mod lists;
+mod mappings;
+mod methods;
+mod mutable;
+mod native;
+mod numbers;
+mod operators;
+mod output;
+mod paths;
+mod python;
 mod regex;
+mod scopes;
+mod source;
+mod strings;
+mod unsupported;
+mod version;
+mod wrap;
 mod yaml;
 
-use minijinja::value::{Rest, Value, ValueKind, ValueOrKwargs};
-use minijinja::{Environment, Error, State};
+use minijinja::value::{Rest, Value, ValueOrKwargs};
+use minijinja::{Environment, Error, ErrorKind, State, UndefinedBehavior};
 
-use super::text::{as_text, check_complete, invalid};
+use self::call::{Call, Function, Table};
+use super::text::{CHECKED, check_defined, check_size};
+use super::trace;
 
-/// A filter, which gets its input and its other arguments.
-type Filter = fn(&mut State, &Value, &[Value]) -> Result<Value, Error>;
+pub(super) use mappings::sort_keys;
+pub(super) use mutable::to_mutable;
+pub(super) use operators::translate;
+pub(super) use output::Ending;
+pub(super) use python::{Date, is_plain_data};
+pub(super) use source::Source;
+pub(super) use unsupported::explain_unsupported;
 
-/// Adds the filters.
+/// The prefix of the fully qualified name of a filter or a test.
+const BUILTIN: &str = "ansible.builtin.";
+
+const COMMON_FILTERS: &[Table] = &[
+    conditions::COMMON,
+    encoding::COMMON,
+    lists::COMMON,
+    mappings::COMMON,
+    numbers::COMMON,
+    paths::COMMON,
+    regex::COMMON,
+    strings::COMMON,
+];
+
+const EXACT_FILTERS: &[Table] = &[
+    conditions::EXACT,
+    encoding::EXACT,
+    json::EXACT,
+    libyaml::EXACT,
+    lists::EXACT,
+    mappings::EXACT,
+    numbers::EXACT,
+    paths::EXACT,
+    regex::EXACT,
+    strings::EXACT,
+];
+
+/// Adds the filters and tests that every syntax has.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    engine.add_filter("bool", to_bool);
-    engine.add_filter("quote", quote);
-    let filters: [(&str, Filter); 5] = [
-        ("regex_replace", regex::replace),
-        ("to_json", |_, input, rest| json::write(input, rest, None)),
-        ("to_nice_json", |_, input, rest| {
-            json::write(input, rest, Some(4))
-        }),
-        ("to_yaml", |_, input, rest| {
-            yaml::write(input, rest, 2, None)
-        }),
-        ("to_nice_yaml", |_, input, rest| {
-            yaml::write(input, rest, 4, Some(false))
-        }),
-    ];
-    for (name, filter) in filters {
-        engine.add_filter(
-            name,
-            move |state: &mut State, input: Value, rest: Rest<ValueOrKwargs>| {
-                // This also bounds the depth to which the writers recurse.
-                check_complete(state, &input, 0)?;
-                filter(state, &input, &rest.into_values())
-            },
+    native::add(engine);
+    add_filters(engine, "", COMMON_FILTERS);
+    add_tests(engine, "", conditions::COMMON_TESTS);
+}
+
+/// Changes an environment with all filters into one for `syntax: ansible`.
+pub(super) fn configure(engine: &mut Environment<'static>) {
+    for prefix in ["", CHECKED, BUILTIN] {
+        add_filters(engine, prefix, EXACT_FILTERS);
+    }
+    add_filters(engine, BUILTIN, COMMON_FILTERS);
+    add_tests(engine, "", conditions::EXACT_TESTS);
+    add_tests(engine, BUILTIN, conditions::COMMON_TESTS);
+
+    engine.set_unknown_method_callback(|state, subject, name, arguments| {
+        let mut operands = vec![subject.clone()];
+        operands.extend(arguments.iter().map(to_mutable));
+        invoke(state, name, methods::call, operands)
+    });
+    operators::add(engine);
+
+    engine.add_global("ansible_managed", "Ansible managed");
+    engine.add_global("omit", Value::from_object(python::Omit));
+    engine.add_function("dict", |sources: Rest<ValueOrKwargs>| {
+        mutable::collect_pairs(&sources.into_values())
+            .map(|pairs| to_mutable(&Value::from_object(pairs)))
+    });
+}
+
+fn add_filters(engine: &mut Environment<'static>, prefix: &str, tables: &[Table]) {
+    for &(name, function) in tables.iter().copied().flatten() {
+        let filter = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
+            invoke(state, name, function, operands.into_values())
+        };
+        engine.add_filter(format!("{prefix}{name}"), filter);
+    }
+}
+
+fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
+    for &(name, function) in table {
+        let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
+            let operands = operands.into_values();
+
+            // The result of `x if false` acts as an empty text, but is none.
+            let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
+            let result = invoke(state, name, function, operands)?;
+            python::require_defined(result).map(|result| result.is_true() && !is_absent)
+        };
+        engine.add_test(format!("{prefix}{name}"), test);
+    }
+}
+
+/// Calls a function, whose input is the first operand, and applies Ansible's rules for undefined values.
+fn invoke(
+    state: &mut State,
+    name: &str,
+    function: Function,
+    mut operands: Vec<Value>,
+) -> Result<Value, Error> {
+    for (index, operand) in operands.iter_mut().enumerate() {
+        let accepts_undefined = matches!(
+            (name, index),
+            ("d" | "default" | "mandatory" | "type_debug", _) | ("ternary", 1..)
         );
-    }
-}
-
-fn to_bool(value: &Value) -> Result<bool, Error> {
-    match value.as_str().map(str::to_ascii_lowercase).as_deref() {
-        None => Ok(value.is_true()),
-        Some("true" | "yes" | "on" | "1") => Ok(true),
-        Some("false" | "no" | "off" | "0" | "") => Ok(false),
-        Some(word) if word.trim() != word => Err(invalid(
-            "a value for `bool` has white space around it; write `| trim | bool`",
-        )),
-        Some(_) => Err(invalid(
-            "a value for `bool` is none of true, yes, on, 1, false, no, off and 0",
-        )),
-    }
-}
-
-/// Quotes one word for a shell. A line break still needs `| safe`: in a crontab or a unit, it ends the line even in quotes.
-fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
-    let text = as_text(state, value)?.to_string();
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_@%+=:,./-".contains(&byte);
-    if !text.is_empty() && text.bytes().all(is_plain) {
-        return Ok(text.into());
-    }
-    Ok(to_value(
-        format!("'{}'", text.replace('\'', r#"'"'"'"#)),
-        value.is_safe(),
-    ))
-}
-
-fn to_value(text: String, is_safe: bool) -> Value {
-    if is_safe {
-        Value::from_safe_string(text)
-    } else {
-        text.into()
-    }
-}
-
-/// An item of a list, or of a mapping with its key.
-type Item = (Option<Value>, Value);
-
-fn is_collection(value: &Value) -> bool {
-    matches!(
-        value.kind(),
-        ValueKind::Seq | ValueKind::Iterable | ValueKind::Map
-    )
-}
-
-/// Returns the brackets and the items of a collection. A mapping is sorted by key, since the engine keeps no other order.
-fn list_items(value: &Value) -> Result<([char; 2], Vec<Item>), Error> {
-    let items = value.try_iter()?;
-    if value.kind() != ValueKind::Map {
-        return Ok((['[', ']'], items.map(|item| (None, item)).collect()));
-    }
-    let pairs = items.map(|key| value.get_item(&key).map(|item| (Some(key), item)));
-    let mut pairs = pairs.collect::<Result<Vec<Item>, _>>()?;
-    pairs.sort_by(|one, other| one.0.cmp(&other.0));
-    Ok((['{', '}'], pairs))
-}
-
-/// Formats null, a boolean or a number as Python's JSON does.
-fn format_literal(value: &Value) -> Result<String, Error> {
-    if value.is_none() || value.is_undefined() {
-        return Ok(String::from("null"));
-    }
-    if value.kind() == ValueKind::Bool || value.is_integer() {
-        return Ok(value.to_string().to_lowercase());
-    }
-    let number = f64::try_from(value.clone())?;
-    if !number.is_finite() {
-        return Err(invalid("a number is not finite"));
-    }
-    let text = format!("{number:?}");
-    Ok(match text.split_once('e') {
-        Some((digits, exponent)) => {
-            format!("{digits}e{:+03}", exponent.parse::<i32>().map_err(invalid)?)
+        match check_defined(state, operand) {
+            // This is the result of `x if false`.
+            Ok(()) if operand.is_undefined() => *operand = Value::from(""),
+            Ok(()) => {}
+            Err(_) if accepts_undefined => {}
+            // Pass it on, as for `port | int | default(80)`, but only if no condition can take it for false.
+            Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
+                return Ok(operand.clone());
+            }
+            Err(error) => return Err(error),
         }
-        None => text,
-    })
+    }
+
+    let (input, arguments) = operands.split_first().ok_or(ErrorKind::MissingArgument)?;
+    let mut call = Call {
+        state,
+        name,
+        input,
+        arguments,
+    };
+    let result = function(&mut call).inspect_err(|_| trace::blame(Some(input)))?;
+    check_size(result.as_str().map_or(0, str::len))?;
+    Ok(to_mutable(&result))
 }

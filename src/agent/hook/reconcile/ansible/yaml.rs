@@ -1,11 +1,12 @@
-//! `to_yaml`, with the layout of PyYAML, except that a text stays on one line.
+//! `to_yaml` of the default syntax, with the layout of PyYAML, except that a text stays on one line.
 //!
 //! `serde_yaml` has neither flow style nor indentation, and writes for YAML 1.2 only.
 
 use minijinja::Error;
 use minijinja::value::Value;
 
-use super::{format_literal, is_collection, json, list_items};
+use super::json::{self, format_literal, list_items};
+use super::python::{is_collection, is_date};
 use crate::agent::hook::reconcile::text::{check_size, find_control, invalid, keywords};
 use crate::yaml::scalar::{is_null, parse_bool};
 
@@ -40,6 +41,7 @@ pub(super) fn write(
         indent: if (2..10).contains(&indent) { indent } else { 2 },
         flow: flag("default_flow_style")?.or(flow),
     };
+
     if flag("explicit_start")? == Some(true) {
         let start = if writer.is_block(input)? {
             "---\n"
@@ -52,6 +54,7 @@ pub(super) fn write(
     if flag("explicit_end")? == Some(true) {
         writer.out += "...\n";
     }
+
     // Keys are always sorted, and lines never folded.
     flag("sort_keys").and(flag("width"))?;
     options.assert_all_used()?;
@@ -63,7 +66,7 @@ impl Writer {
         if !is_collection(value) || self.flow == Some(true) {
             return Ok(false);
         }
-        let (_, items) = list_items(value)?;
+        let (_, items) = list_items(value, true)?;
         Ok(items
             .iter()
             .any(|(_, item)| self.flow.is_some() || is_collection(item)))
@@ -76,7 +79,7 @@ impl Writer {
             self.out.push('\n');
             return Ok(());
         }
-        for (index, (key, item)) in list_items(value)?.1.iter().enumerate() {
+        for (index, (key, item)) in list_items(value, true)?.1.iter().enumerate() {
             if index > 0 {
                 self.out += &" ".repeat(column);
             }
@@ -101,7 +104,7 @@ impl Writer {
             self.out += &format_scalar(value, is_in_brackets)?;
             return Ok(());
         }
-        let ([open, close], items) = list_items(value)?;
+        let ([open, close], items) = list_items(value, true)?;
         self.out.push(open);
         for (index, (key, item)) in items.iter().enumerate() {
             if index > 0 {
@@ -128,6 +131,9 @@ fn format_key(key: &Value, is_in_brackets: bool) -> Result<String, Error> {
 }
 
 fn format_scalar(value: &Value, is_in_brackets: bool) -> Result<String, Error> {
+    if is_date(value) {
+        return Ok(value.to_string());
+    }
     let Some(text) = value.as_str() else {
         let literal = format_literal(value)?;
         // In YAML 1.1, `1e+20` is a text.
@@ -141,19 +147,24 @@ fn format_scalar(value: &Value, is_in_brackets: bool) -> Result<String, Error> {
     if find_control(text).is_some() || text.contains(['\t', '\u{feff}', '\u{fffe}', '\u{ffff}']) {
         return Ok(json::quote(text)?.replace('\u{feff}', "\\ufeff"));
     }
+
+    if has_syntax(text, is_in_brackets) || has_other_type(text) {
+        return Ok(format!("'{}'", text.replace('\'', "''")));
+    }
+    Ok(text.to_owned())
+}
+
+/// Returns whether a text without quotes would be read as the syntax of YAML.
+pub(super) fn has_syntax(text: &str, is_in_brackets: bool) -> bool {
     let padded = format!("{text} ");
-    let has_syntax = text.starts_with(|first| " #,[]{}&*!|>'\"%@`".contains(first))
+    text.starts_with(|first| " #,[]{}&*!|>'\"%@`".contains(first))
         || ["- ", "? ", "---", "..."]
             .iter()
             .any(|start| padded.starts_with(start))
         || padded.contains(": ")
         || text.contains(" #")
         || text.ends_with(' ')
-        || is_in_brackets && text.contains([',', '?', ':', '[', ']', '{', '}']);
-    if has_syntax || has_other_type(text) {
-        return Ok(format!("'{}'", text.replace('\'', "''")));
-    }
-    Ok(text.to_owned())
+        || is_in_brackets && text.contains([',', '?', ':', '[', ']', '{', '}'])
 }
 
 /// Returns whether a reader of YAML 1.1 or 1.2 may take a text without quotes for another type.

@@ -129,6 +129,7 @@ impl<'c, 's> Code<'c, 's> {
         let mut macros = std::collections::BTreeMap::new();
         for (pc, instruction) in self.iter() {
             let operand = |index| self.variable(self.find_operand(pc, index)?);
+
             match *instruction {
                 Instruction::Lookup(name) => {
                     names.read.insert(name);

@@ -8,7 +8,7 @@ use minijinja::{Environment, Error, UndefinedBehavior};
 use super::super::host::has_host_read;
 use super::super::text::{self, invalid};
 use super::super::tree::Tree;
-use super::super::{filters, readers, trace};
+use super::super::{ansible, filters, readers, trace};
 use super::code::Names;
 use super::{Input, Options, Variables, error, probe};
 use crate::agent::hook::confd;
@@ -23,7 +23,7 @@ const HELPERS: [&str; 4] = ["debug", "exists", "fail", "json"];
 pub(super) fn build(
     tree: &Arc<Tree>,
     variables: &Variables,
-    _options: Options,
+    options: Options,
 ) -> Environment<'static> {
     let mut engine = Environment::new();
     engine.set_undefined_behavior(UndefinedBehavior::SemiStrict);
@@ -43,6 +43,9 @@ pub(super) fn build(
     engine.add_function("fail", error::fail);
 
     filters::add(&mut engine);
+    if options.is_ansible {
+        ansible::configure(&mut engine);
+    }
     probe::add(&mut engine);
     engine
 }
@@ -52,6 +55,11 @@ pub(super) fn adapt(engine: &mut Environment<'_>, input: &Input<'_>, names: &Nam
     engine.set_fuel(input.fuel);
     if has_host_read(input.text) {
         engine.add_global("host", input.host.to_value());
+    }
+
+    // Ansible allows no undefined value as a condition, but `if get(KEY)` is the test for a missing key.
+    if input.options.is_ansible && !reads_keys(names) {
+        engine.set_undefined_behavior(UndefinedBehavior::Strict);
     }
 
     // Remove the functions that the template never calls, so that `debug | default(false)` is about a variable.

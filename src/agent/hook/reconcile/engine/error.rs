@@ -5,7 +5,7 @@ use minijinja::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
 
 use super::super::text::TEXT_BYTES_MAX;
-use super::super::{source, trace};
+use super::super::{ansible, source, trace};
 use super::findings::Explained;
 use crate::user_file::excerpt;
 use crate::yaml::report::escape_controls;
@@ -109,6 +109,16 @@ fn describe(source: &str, error: &Error) -> String {
                 "there is no value, and no default, for `{}`",
                 tag.trim_matches('-').trim()
             )
+        }
+        (
+            kind @ (ErrorKind::UnknownFilter | ErrorKind::UnknownFunction | ErrorKind::UnknownTest),
+            Some(detail),
+        ) => {
+            let name = detail.trim_end_matches(" is unknown");
+            match ansible::explain_unsupported(name) {
+                Some(remedy) => format!("{kind}: {name}; {remedy}"),
+                None => format!("{kind}: {detail}"),
+            }
         }
         (kind, Some(detail)) => format!("{kind}: {detail}"),
         (kind, None) => kind.to_string(),

@@ -87,6 +87,7 @@ pub(super) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     let Input { name, options, .. } = *input;
     let mut warnings = check_header(name, input.text, options)?;
     let source = Source::prepare(name, input.text, options)?;
+    warnings.extend_from_slice(&source.warnings);
     let program = Program::compile(name, &source)?;
 
     let mut engine = environment::build(input.tree, input.environment, options);
@@ -127,6 +128,7 @@ pub(super) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
 pub(super) fn check(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
     let mut warnings = check_header(name, text, options)?;
     let source = Source::prepare(name, text, options)?;
+    warnings.extend_from_slice(&source.warnings);
     let program = Program::compile(name, &source)?;
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);

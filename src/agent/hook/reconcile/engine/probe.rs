@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use minijinja::value::{Object, Rest, Value, ValueKind, ValueOrKwargs};
 use minijinja::{Environment, Error, ErrorKind, State};
 
+use super::super::ansible::is_plain_data;
 use super::super::filters::CHECKED;
 use super::super::text::invalid;
 use super::super::trace::{self, Origin};
@@ -325,7 +326,7 @@ impl Probe<Action> {
 
 /// Returns whether a value is a built-in function. A macro is not.
 pub(super) fn is_function(value: &Value) -> bool {
-    value.kind() == ValueKind::Plain
+    value.kind() == ValueKind::Plain && !is_plain_data(value)
 }
 
 /// Returns the name of a filter or a test without a prefix such as `ansible.builtin.`.

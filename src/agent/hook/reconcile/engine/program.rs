@@ -9,7 +9,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind};
 
 use super::super::text::TEXT_BYTES_MAX;
 use super::super::tree::Tree;
-use super::super::{source, trace};
+use super::super::{ansible, source, trace};
 use super::code::{Code, Names, TruthTest};
 use super::findings::{self, Findings};
 use super::probe::Mode;
@@ -21,12 +21,27 @@ use super::{Input, Options, RenderError, locate};
 pub(super) struct Source {
     text: String,
     syntax: SyntaxConfig,
+    ending: ansible::Ending,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Source {
-    pub(super) fn prepare(name: &str, text: &str, _options: Options) -> Result<Self, RenderError> {
+    pub(super) fn prepare(name: &str, text: &str, options: Options) -> Result<Self, RenderError> {
+        let mut converted = ansible::Source::default();
+        let mut text = text;
+        if options.is_ansible {
+            converted = ansible::Source::parse(text)
+                .map_err(|error| RenderError::new(locate(name, error.line, &error.message)))?;
+            text = &converted.text;
+        }
+
+        let warnings = converted.warnings.iter();
         let syntax = SyntaxConfig::builder().keep_trailing_newline(true).build();
         Ok(Self {
+            ending: converted.ending,
+            warnings: warnings
+                .map(|warning| locate(name, warning.line, &warning.message))
+                .collect(),
             syntax: syntax.map_err(|error| RenderError::from_engine(name, text, &error))?,
             text: source::instrument(text)
                 .map_err(|error| RenderError::new(format!("{name}:{error}")))?,
@@ -126,7 +141,8 @@ impl<'s> Program<'s> {
         let context = input.vars.to_context(&self.names.read, mode);
         let mut text = String::new();
         let mut output = machinery::make_string_output(&mut text);
-        machinery::eval(engine, &body, context, &blocks, &mut output, escaping)?;
+        let (_, state) = machinery::eval(engine, &body, context, &blocks, &mut output, escaping)?;
+        self.source.ending.restore(&state, &mut text);
 
         if text.len() > TEXT_BYTES_MAX {
             return Err(ErrorKind::WriteFailure.into());

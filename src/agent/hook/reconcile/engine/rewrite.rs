@@ -6,6 +6,7 @@ use minijinja::Environment;
 use minijinja::machinery::{Instruction, Instructions};
 use minijinja::value::Value;
 
+use super::super::ansible;
 use super::super::trace;
 use super::super::tree::Tree;
 use super::code::{Code, Names, TruthTest};
@@ -14,7 +15,7 @@ use super::probe::{Action, Check, Condition, Mode, PROBE, Probe};
 use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 
-/// The slot in which MiniJinja caches the lookup of [`PROBE`], which is the only filter and test of rewritten code.
+/// The slot in which MiniJinja caches the lookup of [`PROBE`], which is the only cached filter and test of rewritten code.
 const PROBE_SLOT: u8 = 0;
 
 /// The facts about a template that decide on its probes.
@@ -151,16 +152,25 @@ impl<'s> Patch<'s> {
                     .extend([I::DiscardTop, I::LoadConst(Value::UNDEFINED)]);
             }
             I::Slice => self.derive(I::Slice, 4),
-            I::Mul if self.mode.marks_line_breaks => self.derive(I::Mul, 2),
+            I::Mul | I::Rem if self.mode.marks_line_breaks => self.derive(instruction.clone(), 2),
             I::LoadConst(ref value) => {
                 let value = self.mode.prepare_literal(value, self.line);
-                self.instructions.push(I::LoadConst(value));
+                self.keep(I::LoadConst(value));
             }
             I::BuildMap(_) if self.mode.sorts_mappings => {
                 self.instructions.push(instruction.clone());
                 self.call(Action::SortMapping, Some(1));
             }
-            _ => self.instructions.push(instruction.clone()),
+            _ => self.keep(instruction.clone()),
+        }
+    }
+
+    /// Adds an instruction of the template, with the meaning that it has in the template's syntax.
+    fn keep(&mut self, instruction: Instruction<'s>) {
+        if self.mode.options.is_ansible {
+            self.instructions.extend(ansible::translate(instruction));
+        } else {
+            self.instructions.push(instruction);
         }
     }
 
@@ -248,7 +258,7 @@ impl<'s> Patch<'s> {
         self.instructions
             .extend([Instruction::BuildTuple(Some(count)), Instruction::DupTop]);
         self.unpack(count);
-        self.instructions.push(operator);
+        self.keep(operator);
         self.call(Action::Derive, Some(2));
     }
 

@@ -4,6 +4,7 @@ use minijinja::Environment;
 use minijinja::machinery::Instruction;
 use minijinja::tests::{is_filter, is_test};
 
+use super::super::ansible::explain_unsupported;
 use super::super::filters::CHECKED;
 use super::code::{Code, Names};
 use super::rewrite::remove_spaces;
@@ -59,12 +60,11 @@ pub(super) fn find(
             Kind::Function => ("function", is_function(&name)),
         };
         if !exists {
+            let remedy =
+                explain_unsupported(&name).unwrap_or("correct its name, or use a supported one");
             found.push(Unknown {
                 line: code.line(pc),
-                message: format!(
-                    "unknown {noun}: {}; correct its name, or use a supported one",
-                    excerpt(&name)
-                ),
+                message: format!("unknown {noun}: {}; {remedy}", excerpt(&name)),
                 is_conditional: pc < skippable_until,
             });
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use minijinja::value::{Enumerator, Object, ObjectRepr, Value};
 
+use super::super::ansible;
 use super::super::host::HostFacts;
 use super::super::trace::{self, Origin};
 use super::super::tree::Tree;
@@ -138,7 +139,10 @@ impl Converter<'_> {
                 i64::try_from(*number).map_or(Value::from(*number), Value::from)
             }
             Typed::Float(number) => Value::from(*number),
-            Typed::Text(text) => self.convert_text(text),
+            Typed::Date(date) if self.mode.options.is_ansible => {
+                Value::from_object(ansible::Date(date.clone()))
+            }
+            Typed::Text(text) | Typed::Date(text) => self.convert_text(text),
             Typed::Unusable { line, reason } => {
                 Value::from(findings::explained(self.describe(*line, reason)))
             }
@@ -191,7 +195,11 @@ impl Converter<'_> {
         }
 
         if unusable.is_empty() {
-            return collection;
+            return if self.mode.options.is_ansible {
+                ansible::to_mutable(&collection)
+            } else {
+                collection
+            };
         }
         Value::from_object(Guarded {
             collection,

@@ -1,0 +1,94 @@
+//! The statements whose variables have other scopes in Jinja than in MiniJinja. Each is corrected by further tags, or refused.
+
+/// The tags to write around a statement.
+#[derive(Default)]
+pub(super) struct Correction {
+    pub(super) before: String,
+    pub(super) after: &'static str,
+}
+
+#[derive(PartialEq, Eq)]
+enum Block {
+    If,
+    For,
+    With,
+    /// A block whose assignments must not outlast it, and which has got a `with` for that.
+    Enclosed,
+}
+
+/// The open blocks of a template, with the innermost one last.
+#[derive(Default)]
+pub(super) struct Scopes(Vec<Block>);
+
+impl Scopes {
+    /// Examines the tokens of the next statement.
+    ///
+    /// # Errors
+    ///
+    /// MiniJinja would give it another meaning.
+    pub(super) fn visit(&mut self, words: &[&str]) -> Result<Correction, &'static str> {
+        let mut correction = Correction::default();
+        match words {
+            ["autoescape", ..] => return Err("`autoescape` is not supported; use the filter `e`"),
+            ["block", _] if self.0.iter().any(|block| *block != Block::If) => {
+                return Err("a `block` within `for` or `with` is supported only with `scoped`");
+            }
+            ["macro", _, "(", bindings @ ..] | ["with", bindings @ ..]
+                if uses_earlier_name(bindings) =>
+            {
+                return Err(
+                    "a value that uses an earlier name of the same tag is not supported; use `set`",
+                );
+            }
+
+            ["if", ..] => self.0.push(Block::If),
+            ["for", ..] => self.0.push(Block::For),
+            ["with", ..] => self.0.push(Block::With),
+            ["set", _] | ["set", _, "|", ..] | ["filter", ..] => return Ok(self.enclose()),
+            ["else", ..] if self.0.last() == Some(&Block::For) => {
+                self.0.pop();
+                return Ok(self.enclose());
+            }
+            ["endif" | "endfor" | "endwith" | "endset" | "endfilter"] => {
+                let closed = self.0.pop();
+                if closed == Some(Block::Enclosed) {
+                    correction.before += "{% endwith %}";
+                }
+            }
+
+            // A macro sees an outer variable only if it reads the name before it assigns to it.
+            ["set", name, "=", value @ ..] if value.contains(name) => {
+                correction.before = format!("{{% if false %}}{{{{ {name} }}}}{{% endif %}}");
+            }
+            _ => {}
+        }
+        Ok(correction)
+    }
+
+    fn enclose(&mut self) -> Correction {
+        self.0.push(Block::Enclosed);
+        Correction {
+            before: String::new(),
+            after: "{% with %}",
+        }
+    }
+}
+
+/// Returns whether bindings have a form such as `a=1, b=a`.
+fn uses_earlier_name(bindings: &[&str]) -> bool {
+    let mut names = Vec::new();
+    for binding in bindings.split(|word| *word == ",") {
+        if binding
+            .windows(2)
+            .any(|pair| pair[0] != "." && names.contains(&pair[1]))
+        {
+            return true;
+        }
+        if let [name] | [name, "=", ..] = binding
+            && name.starts_with(|first: char| first.is_alphabetic() || first == '_')
+        {
+            names.push(*name);
+        }
+    }
+    false
+}

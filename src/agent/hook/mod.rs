@@ -14,6 +14,7 @@
 //!
 //! Nothing here prints: lines for people go through a `PrintLine` that the caller provides.
 
+mod checkout;
 mod command;
 pub(crate) mod confd;
 mod coverage;
@@ -44,9 +45,11 @@ mod tests;
 
 pub(crate) use super::inherit::{DEFAULT_API, export_variables, use_own_api};
 pub use crate::compat::hook_keys::{KEYS, KeyDoc, TEMPLATE_KEYS};
+pub use reconcile::enable_template_sandbox;
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::HookKind;
 
+pub(crate) use checkout::{CheckoutError, CheckoutHook};
 pub(crate) use command::CommandSpec;
 pub(crate) use elsewhere::{find_if_empty, has_keys};
 pub(crate) use event::queue::Rules;
@@ -57,8 +60,9 @@ pub(crate) use open_files::raise_open_files;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::quote::is_name;
-pub(crate) use reconcile::{
-    ClaimError, KeyChange, Previewer, StatePlan, check_stored_template, check_templates,
+pub(crate) use reconcile::tree::is_within;
+pub(crate) use reconcile::{OfflineHost, render_offline, guess_type_mistakes, OnceError, write_once, Review, Severity, describe_error, 
+    ClaimError, KeyChange, Previewer, StatePlan,  check_templates,
     read_state, request_retry,
 };
 pub(crate) use schema::directory::HookDirectory;

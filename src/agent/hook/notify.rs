@@ -35,8 +35,8 @@ pub(super) struct Notify {
     sent: RefCell<String>,
     /// None for `exec-watch`.
     publisher: Option<Publisher>,
-    /// The signal that a follower has changed, which announcers may be waiting for.
-    follower_changed: tokio::sync::Notify,
+    /// The signal of a change that must not wait for the regular report, such as that of a follower.
+    urgent_change: tokio::sync::Notify,
 }
 
 impl Notify {
@@ -49,7 +49,7 @@ impl Notify {
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
             publisher: None,
-            follower_changed: tokio::sync::Notify::new(),
+            urgent_change: tokio::sync::Notify::new(),
         }
     }
 
@@ -97,9 +97,14 @@ impl Notify {
         let follower_before = status.to_follower(now);
         let result = change(status);
         if status.to_follower(now) != follower_before {
-            self.follower_changed.notify_one();
+            self.urgent_change.notify_one();
         }
         result
+    }
+
+    /// Makes the next report come early.
+    pub(super) fn report_soon(&self) {
+        self.urgent_change.notify_one();
     }
 
     /// Remove the status of a hook that no longer exists.
@@ -121,7 +126,7 @@ impl Notify {
         loop {
             tokio::select! {
                 _ = clock.tick() => {}
-                () = self.follower_changed.notified() => tokio::time::sleep(FOLLOWER_DELAY).await,
+                () = self.urgent_change.notified() => tokio::time::sleep(FOLLOWER_DELAY).await,
             }
 
             if limit.is_some() {

@@ -77,10 +77,6 @@ impl HostVariable {
         self.lock().clone()
     }
 
-    pub(super) fn to_value(&self) -> Value {
-        self.lock().to_value()
-    }
-
     fn lock(&self) -> MutexGuard<'_, HostFacts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,8 +1,10 @@
 //! Hooks by state: files that are rendered from the keys below one key, and commands that run once for all changes.
 //!
 //! `run` is one hook. `feed` keeps a `tree` of the keys up to date, and `schedule` decides when to act. `prepare`
-//! renders the templates (`render`, with `source`, `readers`, `filters`, `text` and `memory`). `apply` checks and replaces the
+//! renders the templates, and `latest` cancels that for newer keys. `apply` checks and replaces the
 //! files (`claim`, `output`, `backup`) and runs the command; `record` keeps the state file, and `origin` the cluster and its keys.
+//!
+//! `render` reads the templates, also for `preview` and `offline`. The `sandbox` runs the `engine` on them in a child process.
 //!
 //! `file_checks` runs the checks, and `unchecked` restores the old files when the hook's check fails. `drift` finds the edits of other programs.
 //!
@@ -12,6 +14,7 @@
 //!
 //! `state` reads several keys from one state, and `host` is the variable of that name.
 //! `ansible` has further filters, `trace` names the key in an error, and `lint` has the warnings of `hook check`.
+//! `once` is `hook write`, and `review` checks a change for `diff` and `apply`.
 
 mod activate;
 mod ansible;
@@ -21,16 +24,20 @@ mod claim;
 mod digest;
 mod drift;
 mod empty_source;
+mod engine;
 mod feed;
 mod file_checks;
 mod filters;
 mod good;
 mod guard;
 mod host;
+mod lineage;
+mod latest;
 mod link;
 mod lint;
-pub(super) mod memory;
 mod observer;
+mod offline;
+mod once;
 mod origin;
 mod output;
 pub(super) mod pattern;
@@ -44,8 +51,10 @@ pub(super) mod readers;
 mod record;
 pub(super) mod registration;
 pub(super) mod render;
+mod review;
 mod rewind;
 mod run;
+mod sandbox;
 mod schedule;
 mod source;
 mod state;
@@ -58,10 +67,14 @@ mod withheld;
 
 pub(crate) use claim::ClaimError;
 pub(super) use feed::Feeds;
+pub(crate) use offline::{OfflineHost, render_offline};
+pub(crate) use once::{OnceError, write_once};
 pub(crate) use plan::StatePlan;
-pub(crate) use prepare::{check_stored_template, check_templates};
 pub(crate) use preview::{KeyChange, Previewer};
 pub(crate) use record::request_retry;
+pub(crate) use render::{check_templates, guess_type_mistakes};
+pub(crate) use review::{Review, Severity, describe_error};
 pub(super) use run::run;
+pub use sandbox::enable_template_sandbox;
 pub(crate) use schedule::Wait;
 pub(crate) use state::read_state;

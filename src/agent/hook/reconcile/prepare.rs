@@ -2,25 +2,22 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
+use tokio::task::{JoinError, spawn_blocking};
 
 use super::claim::ClaimError;
 use super::digest::digest;
 use super::host::has_host_read;
 use super::origin::find_hold;
 use super::output::{Rendered, Signature};
-use super::plan::{FilePlan, StatePlan};
-use super::render::{RenderError, Renderer, Variables, check_syntax};
-use super::tree::{Tree, clean};
-use crate::agent::hook::schema::directory::{HookError, read_safe_text};
-use crate::agent::hook::schema::template::TemplateText;
+use super::plan::StatePlan;
+use super::render::Templates;
+use super::sandbox::{self, Rendering};
+use super::tree::Tree;
 use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
 use crate::fleet::rollout::Gap;
-use crate::user_file;
 
-/// Permits for the hooks that render at the same time, which bound their memory.
-static RENDERING: Semaphore = Semaphore::const_new(4);
+pub(crate) use super::render::PrepareError;
 
 /// The work of a hook.
 #[derive(Clone, Debug)]
@@ -41,6 +38,8 @@ pub(super) struct Prepared {
     pub(super) hold: Option<Hold>,
     /// The files as they should be.
     pub(super) files: Result<Vec<Rendered>, Arc<PrepareError>>,
+    /// The warnings of the templates, which contain no values.
+    pub(super) warnings: Vec<String>,
     /// The digest of what is to be done: of the files, or of the error.
     pub(super) digest: String,
     /// The files on disk before the templates were read.
@@ -63,12 +62,15 @@ pub(super) struct SourceCheck {
 impl SourceCheck {
     /// Answers the request `probe`, unless that is `confirmed` already.
     pub(super) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
-        let templates = plan
-            .files
-            .iter()
-            .filter_map(|file| read_template(plan, file, None).ok());
+        let templates = Templates::from_plan(plan);
         let mut texts = vec![format!("{:?}", plan.hook)];
-        texts.extend(templates.map(|(_, text)| text));
+        texts.extend(
+            templates
+                .read_each(None)
+                .flatten()
+                .map(|template| template.text),
+        );
+
         let is_outdated = probe != confirmed && !plan.is_file_current();
         Self {
             digest: digest(texts.iter().map(String::as_bytes)),
@@ -78,169 +80,124 @@ impl SourceCheck {
     }
 }
 
-/// The reason why a hook has no files to write.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum PrepareError {
-    /// The file of a template was refused.
-    #[error("{0}")]
-    Source(HookError),
-    #[error(
-        "the template key {0} has no value, or may not be read; set it, or correct `source-key`"
-    )]
-    MissingKey(String),
-    /// The value of this key is too long, or is not text.
-    #[error("{0}: not usable as a template: {1}")]
-    UnusableKey(String, std::io::Error),
-    #[error("cannot render {0}")]
-    Render(#[from] RenderError),
-    #[error(transparent)]
-    Claim(#[from] ClaimError),
-    /// The thread that renders panicked.
-    #[error("cannot render the templates: {0}")]
-    Lost(String),
-}
-
-impl PrepareError {
-    /// Returns the message of a template that has called `fail`.
-    pub(super) fn fail_message(&self) -> Option<&str> {
-        let Self::Render(error) = self else {
-            return None;
+impl Prepared {
+    /// Describes the result of a rendering. It reads the disk, and may hash all keys.
+    fn new(
+        plan: &StatePlan,
+        tree: &Tree,
+        signature: Signature,
+        rendering: Result<Rendering, PrepareError>,
+    ) -> Self {
+        let warnings = match &rendering {
+            Ok(rendering) => rendering.warnings.clone(),
+            Err(error) => error.warnings().to_vec(),
         };
-        error.fail_message.as_deref()
+        let files = rendering.map(|rendering| to_files(plan, rendering.texts));
+
+        let tree_digest = if plan.has_templates() {
+            ""
+        } else {
+            tree.digest()
+        };
+        let digest = match &files {
+            Ok(files) if files.is_empty() => tree_digest.to_owned(),
+            Ok(files) => digest(files.iter().map(|file| file.content.as_bytes())),
+            Err(error) => digest([error.to_string().as_bytes()]),
+        };
+
+        Self {
+            index: tree.index,
+            tree: tree_digest.to_owned(),
+            state: plan.at_once.map(|_| tree.to_state()).unwrap_or_default(),
+            is_missing: tree.parts()[0].is_missing(),
+            is_partial: tree.is_partial,
+            gap: tree.find_gap(),
+            hold: find_hold(plan, tree, files.as_deref().ok()),
+            files: files.map_err(Arc::new),
+            warnings,
+            digest,
+            signature,
+            sources: SourceCheck::default(),
+        }
     }
 }
 
-/// Renders the templates. An error, also that of `claimed`, is in [`Prepared::files`].
+/// Renders the templates. An error, also that of `claimed`, is in [`Prepared::files`]. Dropping the future ends the rendering.
 pub(super) async fn prepare(
     plan: Arc<StatePlan>,
     tree: Arc<Tree>,
     claimed: Result<(), ClaimError>,
 ) -> Prepared {
-    let (index, is_missing, is_partial) =
-        (tree.index, tree.parts()[0].is_missing(), tree.is_partial);
-    let gap = tree.find_gap();
-    let _permit = RENDERING.acquire().await;
-    // Rendering a large tree must not hold up the other hooks.
-    let rendering = tokio::task::spawn_blocking(move || {
-        let signature = plan.signature();
-        let digest = if plan.has_templates() {
-            ""
-        } else {
-            tree.digest()
-        };
-        let state = plan.at_once.map(|_| tree.to_state());
-        let files = claimed
-            .map_err(PrepareError::from)
-            .and_then(|()| render_all(&plan, &tree));
-        let hold = find_hold(&plan, &tree, files.as_deref().ok());
-        (signature, digest.to_owned(), state, hold, files)
-    });
-    let (signature, tree, state, hold, files) = rendering.await.unwrap_or_else(|error| {
-        let lost = PrepareError::Lost(error.to_string());
-        (Signature::new(), String::new(), None, None, Err(lost))
-    });
-    let digest = match &files {
-        Ok(files) if files.is_empty() => tree.clone(),
-        Ok(files) => digest(files.iter().map(|file| file.content.as_bytes())),
-        Err(error) => digest([error.to_string().as_bytes()]),
-    };
-    Prepared {
-        index,
-        tree,
-        is_missing,
-        state: state.unwrap_or_default(),
-        is_partial,
-        gap,
-        hold,
-        files: files.map_err(Arc::new),
-        digest,
-        signature,
-        sources: SourceCheck::default(),
-    }
+    try_prepare(&plan, &tree, claimed)
+        .await
+        .unwrap_or_else(|panic| {
+            let lost = PrepareError::Lost(panic.to_string());
+            Prepared::new(&plan, &tree, Signature::new(), Err(lost))
+        })
 }
 
-/// Updates the variable `host` if a template reads it. Fails while the daemon has yet to respond.
+async fn try_prepare(
+    plan: &Arc<StatePlan>,
+    tree: &Arc<Tree>,
+    claimed: Result<(), ClaimError>,
+) -> Result<Prepared, JoinError> {
+    let (signature, job) = run_off_thread(plan, tree, |plan, tree| {
+        let signature = plan.signature();
+        let job = Templates::from_plan(plan).to_job(tree, plan.host.facts());
+        (signature, job)
+    })
+    .await?;
+
+    let rendering = match claimed.map_err(PrepareError::from).and(job) {
+        Ok(job) => sandbox::run(job, tree).await.map_err(PrepareError::from),
+        Err(error) => Err(error),
+    };
+
+    run_off_thread(plan, tree, |plan, tree| {
+        Prepared::new(plan, tree, signature, rendering)
+    })
+    .await
+}
+
+/// Does work on another thread, so that a slow disk or a large tree does not hold up the other hooks.
+async fn run_off_thread<T: Send + 'static>(
+    plan: &Arc<StatePlan>,
+    tree: &Arc<Tree>,
+    work: impl FnOnce(&StatePlan, &Tree) -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let plan = Arc::clone(plan);
+    let tree = Arc::clone(tree);
+    spawn_blocking(move || work(&plan, &tree)).await
+}
+
+fn to_files(plan: &StatePlan, texts: Vec<String>) -> Vec<Rendered> {
+    let files = plan
+        .files
+        .iter()
+        .zip(texts)
+        .map(|(file, content)| Rendered {
+            dest: file.dest.clone(),
+            content,
+            mode: file.mode,
+            owner: file.owner,
+        });
+    files.collect()
+}
+
+/// Updates the host's name and address if `vars` or a template needs them. Fails while the daemon has yet to respond.
 pub(super) async fn look_up_host(
     plan: &StatePlan,
     tree: &Tree,
     client: &Client,
 ) -> Result<(), RecordError> {
-    let has_read = |file: &FilePlan| {
-        read_template(plan, file, Some(tree)).is_ok_and(|(_, text)| has_host_read(&text))
-    };
-    if plan.files.iter().any(has_read) {
+    let has_host_vars = plan.vars().iter().any(|key| key.is_per_host());
+    let reads_host = Templates::from_plan(plan)
+        .read_each(Some(tree))
+        .flatten()
+        .any(|template| has_host_read(&template.text));
+
+    if has_host_vars || reads_host {
         plan.host.refresh(client).await?;
     }
     Ok(())
-}
-
-fn render_all(plan: &StatePlan, tree: &Arc<Tree>) -> Result<Vec<Rendered>, PrepareError> {
-    // Whoever writes a key must not learn the environment of the service, which may have its credentials.
-    let own: Variables = Arc::new(plan.spec.environment.iter().cloned().collect());
-    let render = |file: &FilePlan| {
-        let (name, text) = read_template(plan, file, Some(tree.as_ref()))?;
-        let is_stored = matches!(file.text, TemplateText::Key(_));
-        let mut renderer = Renderer::new(tree, if is_stored { &own } else { &plan.variables });
-        if has_host_read(&text) {
-            renderer.set_host(plan.host.to_value());
-        }
-        Ok(Rendered {
-            dest: file.dest.clone(),
-            content: renderer.render(&name, &text)?,
-            mode: file.mode,
-            owner: file.owner,
-        })
-    };
-    plan.files.iter().map(render).collect()
-}
-
-/// Checks the templates of a hook as far as that needs no keys, and returns the warnings.
-pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareError> {
-    let mut warnings = Vec::new();
-    for file in plan
-        .files
-        .iter()
-        .filter(|file| !matches!(file.text, TemplateText::Key(_)))
-    {
-        let (name, text) = read_template(plan, file, None)?;
-        check_syntax(&name, &text)?;
-        warnings.extend(super::lint::find_bare_conditions(&name, &text));
-    }
-    Ok(warnings)
-}
-
-/// Checks the value of a key as a template, and returns the warnings.
-pub(crate) fn check_stored_template(key: &str, value: &[u8]) -> Result<Vec<String>, PrepareError> {
-    let text = decode_template(key, value)?;
-    check_syntax(key, &text)?;
-    Ok(super::lint::find_bare_conditions(key, &text))
-}
-
-/// Decodes the value of a key as the file of a template would be.
-fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
-    let text = user_file::read_bytes_from(value, user_file::SIZE_MAX).and_then(user_file::decode);
-    text.map_err(|error| PrepareError::UnusableKey(key.to_owned(), error))
-}
-
-/// Returns the name and the text of a template.
-fn read_template(
-    plan: &StatePlan,
-    file: &FilePlan,
-    tree: Option<&Tree>,
-) -> Result<(String, String), PrepareError> {
-    Ok(match &file.text {
-        TemplateText::File(path) => (
-            path.display().to_string(),
-            read_safe_text(path).map_err(PrepareError::Source)?,
-        ),
-        TemplateText::Key(key) => {
-            let value = tree.and_then(|tree| tree.find(&clean(key))?.bytes());
-            let value = value.ok_or_else(|| PrepareError::MissingKey(key.clone()))?;
-            (key.clone(), decode_template(key, value)?)
-        }
-        TemplateText::Inline(text) => (
-            format!("{} (template of {})", plan.name, file.dest.display()),
-            text.clone(),
-        ),
-    })
 }

@@ -3,22 +3,28 @@
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use similar::TextDiff;
 
 use super::output::Rendered;
 use super::plan::{BALANCER_WARNING, StatePlan};
-use super::prepare::{PrepareError, check_stored_template, look_up_host, prepare};
+use super::prepare::{PrepareError, look_up_host, prepare};
 use super::state::{KeyReadError, read_parts};
-use super::tree::{Tree, clean};
+use super::tree::Tree;
 use crate::agent::hook::PrintLine;
-use crate::agent::hook::schema::template::TemplateText;
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
 
 /// The number of unchanged lines around each difference.
 const CONTEXT: usize = 3;
+
+/// The time for all diffs of a dry run. Finding the shortest diff takes quadratic time, and a longer one is correct too.
+const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The time that each file gets even after that, which is enough for a small change.
+const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 
 /// A file that a hook would write.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +43,8 @@ pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(crate) struct Previewer<'a> {
     trees: BTreeMap<Vec<Subject>, Arc<Tree>>,
     changes: Vec<(&'a str, Option<&'a [u8]>)>,
+    /// The time that the diffs have taken so far.
+    diff_time: Duration,
 }
 
 impl<'a> Previewer<'a> {
@@ -48,6 +56,7 @@ impl<'a> Previewer<'a> {
         Self {
             trees: BTreeMap::new(),
             changes: changes.collect(),
+            diff_time: Duration::ZERO,
         }
     }
 
@@ -58,7 +67,7 @@ impl<'a> Previewer<'a> {
         plan.subjects().iter().any(has_change)
     }
 
-    /// Renders the templates of a hook, and prints warnings about its keys. The outer error is that of reading the keys.
+    /// Renders the templates of a hook, and prints warnings about them and its keys. The outer error is that of reading the keys.
     pub(crate) async fn preview(
         &mut self,
         plan: &StatePlan,
@@ -82,43 +91,51 @@ impl<'a> Previewer<'a> {
                 new.insert(Arc::new(Tree::join(parts)))
             }
         };
+
         if plan.at_once.is_some() && !plan.follows_services() && tree.has_transient_keys() {
             warn(&BALANCER_WARNING.to_owned());
         }
-        // The rendering reports the errors of both.
-        for file in &plan.files {
-            if let TemplateText::Key(key) = &file.text
-                && let Some(value) = tree.find(&clean(key)).and_then(|node| node.bytes())
-            {
-                check_stored_template(key, value)
-                    .iter()
-                    .flatten()
-                    .for_each(warn);
-            }
-        }
+
+        // The rendering reports this error.
         let _ = look_up_host(plan, tree, client).await;
         let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
+        prepared.warnings.iter().for_each(warn);
         if let Some(hold) = &prepared.hold {
             warn(&format!("held: {}", hold.describe()));
         }
+
         Ok(prepared
             .files
-            .map(|files| files.into_iter().map(compare).collect()))
+            .map(|files| files.into_iter().map(|file| self.compare(file)).collect()))
     }
-}
 
-fn compare(file: Rendered) -> Preview {
-    let old = std::fs::read(&file.dest).unwrap_or_default();
-    let old = String::from_utf8_lossy(&old).into_owned();
-    let path = file.dest.display().to_string();
-    let diff = TextDiff::from_lines(&old, &file.content);
-    let diff = diff
-        .unified_diff()
-        .context_radius(CONTEXT)
-        .header(&path, &path)
-        .to_string();
-    Preview {
-        path: file.dest,
-        diff,
+    fn compare(&mut self, file: Rendered) -> Preview {
+        // Reading a pipe or a device might never end.
+        let old = if file.dest.is_file() {
+            std::fs::read(&file.dest).unwrap_or_default()
+        } else {
+            Vec::new()
+        };
+        let old = String::from_utf8_lossy(&old).into_owned();
+
+        let began = Instant::now();
+        let timeout = DIFF_TIME_MAX
+            .saturating_sub(self.diff_time)
+            .max(DIFF_TIME_MIN);
+        let diff = TextDiff::configure()
+            .timeout(timeout)
+            .diff_lines(&old, &file.content);
+        self.diff_time += began.elapsed();
+
+        let path = file.dest.display().to_string();
+        let diff = diff
+            .unified_diff()
+            .context_radius(CONTEXT)
+            .header(&path, &path)
+            .to_string();
+        Preview {
+            path: file.dest,
+            diff,
+        }
     }
 }

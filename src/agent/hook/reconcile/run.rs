@@ -15,10 +15,12 @@ use super::claim::{ClaimError, claim};
 use super::empty_source::wait_for_sources;
 use super::feed::{Feed, FeedState};
 use super::guard::Guard;
+use super::latest::HookRenderer;
+use super::once::lock_gate;
 use super::origin::Origin;
 use super::output::Signature;
 use super::plan::StatePlan;
-use super::prepare::{PrepareError, Prepared, SourceCheck, look_up_host, prepare};
+use super::prepare::{Prepared, SourceCheck};
 use super::record::{RecordFile, RenderRecord};
 use super::registration::{Registration, to_group};
 use super::schedule::Schedule;
@@ -32,6 +34,7 @@ use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, hold, sleep_until};
 use crate::client::Client;
 use crate::fleet::report::FollowerFacts;
+use crate::fleet::report::progress::{HookProgress, KeyScope};
 
 /// The interval at which files are polled for changes by other programs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,10 +79,16 @@ pub(in crate::agent::hook) async fn run(
     notify: Rc<Notify>,
     print: PrintLine,
 ) -> Result<u8, RunError> {
-    notify.update(&plan.name, |status| status.follower = to_follower(&plan));
+    notify.update(&plan.name, |status| {
+status.follower = to_follower(&plan);
+status.progress = Some(to_progress(&plan));
+});
 
+    let gate = lock_gate(&plan).await.map_err(RunError::State)?;
     let (file, mut record) =
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
+    drop(gate);
+
     notify.update(&plan.name, |status| status.has_lock = true);
     record.adapt(&plan).map_err(RunError::State)?;
     let registration = plan.at_once.map(|_| {
@@ -137,6 +146,20 @@ pub(in crate::agent::hook) async fn run(
     let own_writes = guard.own_writes.subscribe();
     run.guard.spawn_local(guard.run(run.feed.state.clone()));
     Ok(run.run_until_stopped(own_writes).await)
+}
+
+/// Describes a hook before it has applied anything.
+fn to_progress(plan: &StatePlan) -> HookProgress {
+    let keys = plan.subjects().into_iter().map(|subject| subject.key);
+    HookProgress {
+        scope: KeyScope {
+            api: plan.subject.api,
+            keys: keys.collect(),
+            recursive: plan.subject.recursive,
+        },
+        has_rollout: plan.at_once.is_some(),
+        ..HookProgress::default()
+    }
 }
 
 /// Describes a hook that announcers wait for, before it has applied anything.
@@ -217,43 +240,28 @@ impl Run {
             .as_ref()
             .map_or(0, |last| last.sources.confirmed);
         let print = self.print;
-        let (client, feed, notify) = (
-            Arc::clone(&self.client),
-            Rc::clone(&self.feed),
-            Rc::clone(&self.notify),
-        );
+        let feed = Rc::clone(&self.feed);
+        let renderer = HookRenderer {
+            plan: Arc::clone(&plan),
+            client: Arc::clone(&self.client),
+            feed: Rc::clone(&feed),
+            notify: Rc::clone(&self.notify),
+            print,
+        };
+
         let preparing = async move {
-            let mut tree = if probe == confirmed {
+            let keys = if probe == confirmed {
                 feed.snapshot().await?
             } else {
                 feed.read_latest().await?
             };
-            let mut has_waited = false;
-            // An error of the template would halt a rollout, only because the daemon starts late.
-            while let Err(error) = look_up_host(&plan, &tree, &client).await {
-                let cause = format!("cannot ask the etcd of this host for `host` ({error})");
-                notify.update(&plan.name, |status| status.block(&cause));
-                if !std::mem::replace(&mut has_waited, true) {
-                    print(Some(&plan.name), &format!("{cause}; retrying"));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-                tree = feed.snapshot().await?;
-            }
-            if has_waited {
-                notify.update(&plan.name, HookStatus::unblock);
-            }
-            let mut prepared = prepare(Arc::clone(&plan), Arc::clone(&tree), claimed).await;
+            let (mut prepared, mut tree) = renderer.render(keys, claimed).await?;
             while wait_for_sources(&plan, &prepared, print).await {
-                tree = feed.snapshot().await?;
-                prepared = prepare(Arc::clone(&plan), Arc::clone(&tree), Ok(())).await;
+                (prepared, tree) = renderer.render(feed.snapshot().await?, Ok(())).await?;
             }
 
-            if plan.at_once.is_some() {
-                prepared.sources = SourceCheck::run(&plan, probe, confirmed);
-            }
-            let is_lost =
-                matches!(&prepared.files, Err(error) if matches!(**error, PrepareError::Lost(_)));
-            if plan.has_templates() && prepared.hold.is_none() && !is_lost {
+            prepared.sources = SourceCheck::run(&plan, probe, confirmed);
+            if plan.has_templates() && prepared.hold.is_none() {
                 let saving = tokio::task::spawn_blocking(move || {
                     if let Err(error) = Origin::save(&plan, &tree) {
                         print(
@@ -297,6 +305,7 @@ impl Run {
                     &self.notify,
                     self.print,
                 );
+                self.show_warnings(&prepared);
                 self.signature.clone_from(&prepared.signature);
                 // The guard repeats what fails, but only a new rendering can end these errors.
                 if prepared.files.is_err() && prepared.hold.is_none() {
@@ -313,6 +322,23 @@ impl Run {
                 // A task neither panics nor is aborted.
                 self.print(&format!("task of the hook failed: {error}"));
                 Some(1)
+            }
+        }
+    }
+
+    /// Reports the warnings of a rendering, and logs those that the last one did not have.
+    fn show_warnings(&self, prepared: &Prepared) {
+        // The files of the last rendering stay in place after an error, and so do their mistakes.
+        if prepared.files.is_err() {
+            return;
+        }
+
+        let known = self.notify.update(&self.plan.name, |status| {
+            std::mem::replace(&mut status.notices.warnings, prepared.warnings.clone())
+        });
+        for warning in &prepared.warnings {
+            if !known.contains(warning) {
+                self.print(&format!("warning: {warning}"));
             }
         }
     }
@@ -362,13 +388,11 @@ impl Run {
             self.schedule.mark_changed(Instant::now());
         }
 
-        if self.plan.is_follower() {
-            self.correct_confirmation(&state);
-        }
+        self.correct_confirmation(&state);
         self.seen = state;
     }
 
-    /// Keeps the index that a follower confirms exact where the feed reports no change.
+    /// Keeps the index that the hook confirms exact where the feed reports no change.
     fn correct_confirmation(&mut self, state: &FeedState) {
         // An announcer also waits for a write that leaves its value as it was. Another hook's listing can hide that event.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
@@ -382,6 +406,7 @@ impl Run {
                 if let Some(follower) = &mut status.follower {
                     follower.applied = 0;
                 }
+                status.progress = Some(to_progress(&self.plan));
             });
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! v3 keys are split at `/`, so a node may have a value and children. Those without a leading slash get one in the tree.
 
+mod pages;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
@@ -16,6 +18,9 @@ use crate::client::{Client, Event, Node};
 use crate::fleet::rollout::{Gap, View};
 use crate::proto::{self, EventType};
 use crate::user_file::excerpt;
+use pages::RemoteNodes;
+
+pub(super) use pages::{PageIndex, Pages};
 
 /// The keys at one index. A clone shares their structure.
 #[derive(Clone, Debug)]
@@ -36,6 +41,8 @@ pub(in crate::agent::hook) struct Tree {
     pub(super) is_oxetcd: bool,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
+    /// The replacement of `nodes` in the process that renders templates.
+    remote: Option<Arc<RemoteNodes>>,
     /// The v3 keys that are not clean paths, with their values.
     omitted: OrdMap<Bytes, Bytes>,
     /// Whether it may lack keys that the user may not read.
@@ -87,6 +94,7 @@ impl Tree {
             cluster: None,
             is_oxetcd: false,
             nodes: OrdMap::new(),
+            remote: None,
             omitted: OrdMap::new(),
             is_partial: false,
             coverage: Coverage::Whole,
@@ -362,7 +370,11 @@ impl Tree {
 
     /// Returns the node of a clean key.
     pub(in crate::agent::hook) fn find(&self, key: &str) -> Option<&Arc<TreeNode>> {
-        self.nodes.get(&(depth(key), Arc::from(key)))
+        let Some(remote) = &self.remote else {
+            return self.nodes.get(&(depth(key), Arc::from(key)));
+        };
+        let next = remote.list_from(depth(key), key).next();
+        next.filter(|node| *node.key == *key)
     }
 
     /// Returns the nodes of one depth whose keys begin with `prefix`, by key.
@@ -371,9 +383,15 @@ impl Tree {
         depth: usize,
         prefix: String,
     ) -> impl Iterator<Item = &Arc<TreeNode>> {
-        let from = self.nodes.range((depth, Arc::from(prefix.as_str()))..);
-        from.take_while(move |((own, key), _)| *own == depth && key.starts_with(&prefix))
-            .map(|(_, node)| node)
+        let from: Box<dyn Iterator<Item = &Arc<TreeNode>>> = match &self.remote {
+            Some(remote) => Box::new(remote.list_from(depth, &prefix)),
+            None => {
+                let nodes = self.nodes.range((depth, Arc::from(prefix.as_str()))..);
+                let level = nodes.take_while(move |((node_depth, _), _)| *node_depth == depth);
+                Box::new(level.map(|(_, node)| node))
+            }
+        };
+        from.take_while(move |node| node.key.starts_with(&prefix))
     }
 
     /// Returns the nodes directly in a directory, by name.
@@ -486,7 +504,7 @@ pub(in crate::agent::hook) fn clean(key: &str) -> String {
 }
 
 /// Whether a clean key is `directory` or below it.
-pub(in crate::agent::hook) fn is_within(key: &str, directory: &str) -> bool {
+pub(crate) fn is_within(key: &str, directory: &str) -> bool {
     let rest = key.strip_prefix(directory.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

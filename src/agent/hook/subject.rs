@@ -5,7 +5,7 @@ use std::fmt;
 pub(crate) use crate::api::Api;
 
 /// The number of names in a key, as in the v2 tree.
-const DEPTH_MAX: usize = 128;
+pub(super) const DEPTH_MAX: usize = 128;
 
 /// The subject of a watch; the state file of another subject is refused.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,7 +23,7 @@ impl Subject {
     }
 
     /// Returns whether a watch of it reports the changes of a key, spelled as in the store.
-    pub(super) fn has_key(&self, key: &str) -> bool {
+    pub(crate) fn has_key(&self, key: &str) -> bool {
         let below = key.strip_prefix(self.key.trim_end_matches('/'));
         let is_visible =
             |rest: &str| rest.starts_with('/') && (self.api == Api::V3 || !rest.contains("/_"));

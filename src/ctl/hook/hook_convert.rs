@@ -63,9 +63,10 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
     let template = templates.join(&resource.src);
     let (hook, remarks) = resource.to_hook(&read(&template)?, read_api(matches));
     output::print(&hook)?;
-    if resource.has_wider_key() && matches.value_source("api") != Some(ValueSource::CommandLine) {
+    if resource.has_separate_keys() && matches.value_source("api") != Some(ValueSource::CommandLine)
+    {
         stderr::line(format_args!(
-            "{}: warning: the hook reads v2 keys, and any key below its `key` hides that those of the resource are missing; \
+            "{}: warning: the hook reads v2 keys, and may not notice that some of those of the resource are missing; \
              for confd's backend etcdv3, convert with --api v3, or the file is rendered without keys",
             file.display()
         ));

@@ -96,7 +96,7 @@ fn rare_forms_are_refused_with_their_line() {
         assert!(ran.out.contains("convert_by_hand("), "{ran:?}");
     }
     for (resource, cause) in [
-        ("keys = ['/a/_h', '/a/d']", "/a/_h is hidden"),
+        ("keys = ['/a/_h', '/a']", "/a/_h is hidden"),
         ("mode = '0999'", "mode"),
         ("mode = 'rw'", "mode"),
         ("check_cmd = 'x {{.dest}}'", "check_cmd"),

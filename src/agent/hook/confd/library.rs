@@ -3,37 +3,15 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use minijinja::value::{Value, ValueKind};
-use minijinja::{Error, ErrorKind, State};
+use minijinja::{Error, ErrorKind};
 
 use super::format::{print, printf, show};
 use super::value::{entries, from_json, integer, is_nil, list, mismatch, text};
-use crate::agent::hook::reconcile::memory::{charge_json, reserve_items, reserve_parts};
-use crate::agent::hook::reconcile::text::{
-    Layout, check_size, find_control, invalid, is_printable,
-};
+use crate::agent::hook::reconcile::text::{check_size, find_control, invalid, is_printable};
 use crate::yaml::scalar::decode_base64;
 
 /// The longest result of `seq`.
 const SEQUENCE_MAX: i64 = 100_000;
-
-/// Fails if the result of a function would not fit into the memory of a rendering.
-pub(super) fn reserve(state: &mut State, name: &str, arguments: &[Value]) -> Result<(), Error> {
-    match (name, arguments) {
-        ("json" | "jsonArray", [x]) => charge_json(state, text(x)?),
-        ("split", [x, by]) => reserve_parts(state, text(x)?, Some(text(by)?)),
-        ("print" | "println" | "printf" | "urlquery" | "join", _) => {
-            let all = arguments.iter().cloned().collect();
-            Layout::default().measure(state, &all).map(drop)
-        }
-        // Each item becomes a list, which the engine does not count.
-        ("items", [x]) => {
-            let count = x.len().unwrap_or(0);
-            reserve_items(state, 3 * count)?;
-            state.consume_fuel(count as u64)
-        }
-        _ => Ok(()),
-    }
-}
 
 /// Calls a function.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {

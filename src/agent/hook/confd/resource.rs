@@ -12,8 +12,9 @@ use super::{REMARKS_MAX, Remark};
 use crate::agent::hook::reconcile::quote::escape_for_yaml;
 use crate::agent::hook::reconcile::render::check_syntax;
 use crate::agent::hook::reconcile::tree::{Tree, clean, is_within};
+use crate::agent::hook::schema::field::KEYS_MAX;
 use crate::agent::hook::schema::file::parse;
-use crate::agent::hook::subject::Api;
+use crate::agent::hook::subject::{Api, DEPTH_MAX};
 use crate::user_file::{SIZE_MAX, excerpt};
 use crate::yaml::scalar::parse_integer;
 
@@ -83,17 +84,13 @@ impl Resource {
                     .map(|error| error.to_string()),
             );
         }
-        let key = self.common_key();
-        let tree = Tree::empty(&key, api, 0);
-        errors.extend(
-            self.full_keys()
-                .find_map(|key| tree.watched(&key).err())
-                .map(|error| error.to_string()),
-        );
+
+        let keys = self.list_hook_keys();
+        errors.extend(self.find_hidden_key(&keys, api));
         let head = format!(
             "{}key: {}\ntemplates:\n  - dest: {}\n{}",
             if api == Api::V3 { "api: v3\n" } else { "" },
-            scalar(&key),
+            format_keys(&keys),
             scalar(&self.dest),
             self.options(&mut errors)
         );
@@ -111,7 +108,7 @@ impl Resource {
         if hook.len() as u64 > SIZE_MAX {
             errors.push(String::from("the hook file is larger than 1 MiB"));
         }
-        for (texts, is_error) in [(errors, true), (self.notes(&key), false)] {
+        for (texts, is_error) in [(errors, true), (self.notes(&keys), false)] {
             remarks.extend(texts.into_iter().map(|text| Remark {
                 line: None,
                 text,
@@ -173,7 +170,7 @@ impl Resource {
         pieces.collect()
     }
 
-    fn notes(&self, key: &str) -> Vec<String> {
+    fn notes(&self, keys: &[String]) -> Vec<String> {
         let unknown = self.others.keys().take(REMARKS_MAX);
         let unknown = unknown.map(|name| {
             format!(
@@ -183,8 +180,15 @@ impl Resource {
         });
         let others = [
             (
-                key == "/",
-                "the hook watches all keys, because the keys of the resource have no directory in common",
+                !self.keys.is_empty()
+                    && keys
+                        .iter()
+                        .any(|key| self.full_keys().all(|named| named != *key)),
+                "a hook has at most 16 keys, so it watches directories above those of the resource, and needs the right to read them",
+            ),
+            (
+                keys == ["/"],
+                "the hook watches all keys, and needs the right to read them",
             ),
             (
                 self.mode.starts_with(|first| matches!(first, '1'..='9')),
@@ -202,10 +206,9 @@ impl Resource {
         unknown.chain(others).collect()
     }
 
-    /// Returns whether the key of the hook is above all keys of the resource.
-    pub(crate) fn has_wider_key(&self) -> bool {
-        let common = self.common_key();
-        self.keys.len() > 1 && self.full_keys().all(|key| key != common)
+    /// Returns whether no key of the resource contains all others.
+    pub(crate) fn has_separate_keys(&self) -> bool {
+        keep_outermost(self.full_keys()).len() > 1
     }
 
     fn full_keys(&self) -> impl Iterator<Item = String> {
@@ -214,15 +217,51 @@ impl Resource {
             .map(|key| clean(&format!("{}/{key}", self.prefix)))
     }
 
-    /// Returns the longest key that all keys of the resource are at or below.
-    fn common_key(&self) -> String {
-        let common = self.full_keys().reduce(|mut common, key| {
-            while !is_within(&key, &common) {
-                common.truncate(common.rfind('/').unwrap_or(0));
-            }
-            common
-        });
-        clean(common.as_ref().unwrap_or(&self.prefix))
+    /// Returns the keys that the hook watches: those of the resource, or their directories if there are too many.
+    fn list_hook_keys(&self) -> Vec<String> {
+        let mut keys = keep_outermost(self.full_keys());
+        if keys.is_empty() {
+            return vec![self.prefix.clone()];
+        }
+
+        while keys.len() > KEYS_MAX {
+            let depths = keys.iter().map(|key| key.matches('/').count());
+            let depth_max = depths.max().unwrap_or_default().min(DEPTH_MAX);
+            keys = keep_outermost(keys.iter().map(|key| {
+                let names: Vec<&str> = key.split('/').take(depth_max).collect();
+                clean(&names.join("/"))
+            }));
+        }
+        keys
+    }
+
+    /// Returns the error for a key of the resource that is hidden from the hook's key above it.
+    fn find_hidden_key(&self, hook_keys: &[String], api: Api) -> Option<String> {
+        self.full_keys().find_map(|key| {
+            let root = hook_keys.iter().find(|root| is_within(&key, root))?;
+            let error = Tree::empty(root, api, 0).watched(&key).err()?;
+            Some(error.to_string())
+        })
+    }
+}
+
+/// Removes the clean keys that repeat another or are below it, and keeps the order of the rest.
+fn keep_outermost(keys: impl Iterator<Item = String>) -> Vec<String> {
+    // In the order of paths, the keys of a directory follow it directly.
+    let mut numbered: Vec<(usize, String)> = keys.enumerate().collect();
+    numbered.sort_by(|(_, left), (_, right)| left.split('/').cmp(right.split('/')));
+    numbered.dedup_by(|(_, key), (_, previous)| is_within(key, previous));
+
+    numbered.sort();
+    numbered.into_iter().map(|(_, key)| key).collect()
+}
+
+/// Returns the value of `key` in a hook's file.
+fn format_keys(keys: &[String]) -> String {
+    let scalars: Vec<String> = keys.iter().map(|key| scalar(key)).collect();
+    match scalars.as_slice() {
+        [only] => only.clone(),
+        several => format!("[{}]", several.join(", ")),
     }
 }
 

@@ -12,7 +12,7 @@ use super::library;
 use super::value::{Pair, text};
 use crate::agent::hook::reconcile::pattern::Pattern;
 use crate::agent::hook::reconcile::readers::{charge_scan, glob};
-use crate::agent::hook::reconcile::text::{Layout, invalid};
+use crate::agent::hook::reconcile::text::invalid;
 use crate::agent::hook::reconcile::trace;
 use crate::agent::hook::reconcile::tree::{Tree, TreeNode, clean, is_within};
 
@@ -33,8 +33,7 @@ pub(in crate::agent::hook) fn add(
     variables: &Arc<BTreeMap<String, String>>,
 ) {
     let (tree, variables) = (Arc::clone(tree), Arc::clone(variables));
-    engine.add_function("confd_resource", move |state: &State, options: Kwargs| {
-        Layout::default().measure(state, &options.peek("keys")?)?;
+    engine.add_function("confd_resource", move |options: Kwargs| {
         let prefix = clean(options.get::<Option<&str>>("prefix")?.unwrap_or_default());
         let keys = options.get::<Value>("keys")?.try_iter()?;
         let keys = keys.map(|key| trace::check_watched(&tree, &format!("{prefix}/{key}")));
@@ -93,12 +92,20 @@ impl Object for View {
                     .or(to_default(default)?)
                     .unwrap_or_else(|| "".into())
             }
-            _ => {
-                library::reserve(state, name, arguments)?;
-                library::call(name, arguments).inspect_err(|_| trace::blame(arguments.first()))?
-            }
+            _ => library::call(name, arguments).inspect_err(|_| trace::blame(arguments.first()))?,
         })
     }
+}
+
+/// Returns the longest key that all of these clean keys are at or below.
+fn find_common_key(keys: &[String]) -> String {
+    let mut common = keys.first().cloned().unwrap_or_default();
+    for key in keys {
+        while !is_within(key, &common) {
+            common.truncate(common.rfind('/').unwrap_or(0));
+        }
+    }
+    common
 }
 
 fn to_default(rest: &[Value]) -> Result<Option<Value>, Error> {
@@ -157,7 +164,33 @@ impl View {
                 names.push(child.name().to_owned());
             }
         }
+
+        let has_separate_keys = self.tree.watched(&find_common_key(&self.keys)).is_err();
+        if has_separate_keys && key != "/" {
+            names.extend(self.list_unwatched(key, &mut scanned));
+            names.sort();
+            names.dedup();
+        }
         charge_scan(state, scanned).map(|()| names)
+    }
+
+    /// Returns the subdirectories of `key` that lead to a key of the resource. The tree has no nodes above the hook's keys.
+    fn list_unwatched(&self, key: &str, scanned: &mut usize) -> Vec<String> {
+        let directory = format!("{}/", clean(&format!("{}{key}", self.prefix)));
+
+        let mut names = Vec::new();
+        for watched in &self.keys {
+            if let Some(below) = watched.strip_prefix(&directory)
+                && let Some((name, _)) = below.split_once('/')
+                && self
+                    .tree
+                    .find(watched)
+                    .is_some_and(|node| self.has_value(node, scanned))
+            {
+                names.push(name.to_owned());
+            }
+        }
+        names
     }
 
     /// Whether a visible key is at or below a node.

@@ -19,7 +19,7 @@ const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 const WAITS_MAX: u32 = 10;
 
 /// The number of keys of one hook, each of which takes a watch.
-const KEYS_MAX: usize = 16;
+pub(crate) const KEYS_MAX: usize = 16;
 
 /// A refused value.
 #[derive(Debug, PartialEq, Eq)]

@@ -29,6 +29,7 @@ write_files:
           # docs/balancers.md explains this hook, and has one for HAProxy.
           - name: nginx
             key: /services/web
+            strict: true
             templates:
               - dest: /etc/nginx/nginx.conf
                 check: [nginx, -t, -q, -c, "{{path}}"]

@@ -38,6 +38,7 @@ write_files:
           # One worker at a time restarts the service with the new files. A failure is rolled back, and halts the others.
           - name: app
             key: [/config/web, /secrets/web]
+            strict: true
             templates:
               - dest: /etc/web.env
                 mode: "0600"

@@ -29,6 +29,9 @@ key: /services
 # With this line, the key is one of the v3 API; without it, one of v2.
 # api: v3
 
+# A type mistake in a template, such as arithmetic on the text of a key, is an error instead of a warning.
+strict: true
+
 templates:
   - dest: /etc/NAME.conf
     # Or `source: NAME.conf.j2`, a file beside this one.
@@ -57,7 +60,7 @@ templates:
 # Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
 wait: {min: 1, max: 10}
 
-# To run a command for each change instead, remove `templates` and `wait`; the change is in its environment:
+# To run a command for each change instead, remove `strict`, `templates` and `wait`; the change is in its environment:
 # command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
 "#;
 
@@ -119,5 +122,6 @@ mod tests {
     fn the_new_file_is_valid() {
         let hook = crate::agent::hook::parse(&TEXT.replace("NAME", "proxy")).expect("it is valid");
         assert!(hook.is_by_state());
+        assert!(hook.files.is_strict);
     }
 }

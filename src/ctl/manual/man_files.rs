@@ -49,6 +49,7 @@ addr = \"10.0.0.1:7001\"";
 const HOOK_EXAMPLE: &str = "\
 # /etc/etcd/hooks.d/proxy.yaml
 key: /services
+strict: true
 templates:
   - dest: /etc/proxy.conf
     check: [proxy, --check, \"{{path}}\"]

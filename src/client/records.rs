@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::{Answer, Client, Error, Fault, Request};
 use crate::cluster::Address;
+use crate::fleet::report::inputs::{RENDERING_HOOKS_PATH, RenderingHook};
 use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
 use crate::fleet::rollout::{
     self, Cause, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName, OwnRecords,
@@ -95,6 +96,14 @@ impl Client {
     /// Fetches the readable keys that hooks use as templates; none from a server that does not know them.
     pub(crate) async fn fetch_template_uses(&self) -> Result<Vec<TemplateUse>, RecordError> {
         match parse(&self.send(&Request::page(TEMPLATES_PATH)).await?) {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Fetches the hooks that render readable keys; none from a server that does not know them.
+    pub(crate) async fn fetch_rendering_hooks(&self) -> Result<Vec<RenderingHook>, RecordError> {
+        match parse(&self.send(&Request::page(RENDERING_HOOKS_PATH)).await?) {
             Err(error) if error.is_unsupported() => Ok(Vec::new()),
             result => result,
         }

@@ -15,6 +15,7 @@ mod client_config;
 mod cluster;
 mod drain;
 mod exit_code;
+mod failures;
 mod flag_name;
 mod fleet;
 mod global;
@@ -103,6 +104,7 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "Configuration",
         verbs: &[
+            verb(hook::render::command, hook::render::run),
             verb(change::diff::command, change::diff::run),
             verb(change::apply::command, change::apply::run),
             verb(change::undo::command, change::undo::run),

@@ -5,14 +5,16 @@
 use std::collections::BTreeMap;
 
 use super::rights::may_read;
+use super::rollout_rights::{may_follow, may_read_all};
 use super::{Scope, Service};
 use crate::access::Principal;
 use crate::access::ranges::Permission;
 use crate::api::Api;
 use crate::fleet::report::TemplateUse;
+use crate::fleet::report::inputs::{RenderingHook, RenderingHost, TemplateInputs};
 use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::rollout::StepTrust;
-use crate::store::Path;
+use crate::store::{Path, Store};
 
 /// The size of the source keys in one step, in bytes.
 const STEP_BYTES_MAX: usize = 4096;
@@ -35,12 +37,11 @@ impl Service {
         hosts: &[Host],
     ) -> Vec<TemplateUse> {
         let store = self.applied().store.clone();
-        let is_trusted = |host: &&Host| {
-            host.state != Presence::Revoked
-                && (!store.access().enabled || self.is_proved_name(&host.name))
-        };
         let mut uses = BTreeMap::new();
-        for host in hosts.iter().filter(is_trusted) {
+        for host in hosts
+            .iter()
+            .filter(|host| self.is_trusted_host(&store, host))
+        {
             for hook in &host.items.hooks {
                 for label in &hook.source_keys {
                     uses.entry(label.as_str())
@@ -77,5 +78,77 @@ impl Service {
             })
         });
         uses.collect()
+    }
+
+    /// Returns the hooks with templates of which the caller may read a key. Only the same trusted hosts count.
+    pub(crate) fn list_rendering_hooks(
+        &self,
+        caller: &Principal,
+        hosts: &[Host],
+    ) -> Vec<RenderingHook> {
+        let store = self.applied().store.clone();
+
+        let mut groups: BTreeMap<(&String, &TemplateInputs), Vec<RenderingHost>> = BTreeMap::new();
+        for host in hosts
+            .iter()
+            .filter(|host| self.is_trusted_host(&store, host))
+        {
+            for hook in &host.items.hooks {
+                let Some(inputs) = &hook.inputs else {
+                    continue;
+                };
+                groups
+                    .entry((&hook.name, inputs))
+                    .or_default()
+                    .push(RenderingHost {
+                        name: host.name.clone(),
+                        address: host.address.clone(),
+                        warnings: hook.notices.warnings.clone(),
+                    });
+            }
+        }
+
+        let mut hooks = Vec::new();
+        for ((name, inputs), mut hosts) in groups {
+            if may_see(&store, caller, inputs) {
+                hide_unreadable_names(&store, caller, inputs, &mut hosts);
+                hooks.push(RenderingHook {
+                    name: name.clone(),
+                    inputs: inputs.clone(),
+                    hosts,
+                });
+            }
+        }
+        hooks
+    }
+
+    fn is_trusted_host(&self, store: &Store, host: &Host) -> bool {
+        host.state != Presence::Revoked
+            && (!store.access().enabled || self.is_proved_name(&host.name))
+    }
+}
+
+/// Returns whether the caller may read a key, a template or the variables of a hook.
+fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
+    let templates = inputs.templates.iter().map(|template| &template.key);
+    let mut keys = inputs.keys.iter().chain(&inputs.vars).chain(templates);
+    keys.any(|key| may_follow(store, caller, inputs.api, key))
+}
+
+/// Removes the warnings that may name a key which the caller could not list.
+fn hide_unreadable_names(
+    store: &Store,
+    caller: &Principal,
+    inputs: &TemplateInputs,
+    hosts: &mut [RenderingHost],
+) {
+    for key in &inputs.keys {
+        if may_read_all(store, caller, (inputs.api, key), inputs.is_recursive) {
+            continue;
+        }
+        for host in &mut *hosts {
+            host.warnings
+                .retain(|warning| !warning.contains(key.as_str()));
+        }
     }
 }

@@ -61,9 +61,10 @@ pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::quote::is_name;
 pub(crate) use reconcile::tree::is_within;
-pub(crate) use reconcile::{OfflineHost, render_offline, guess_type_mistakes, OnceError, write_once, Review, Severity, describe_error, 
-    ClaimError, KeyChange, Previewer, StatePlan,  check_templates,
-    read_state, request_retry,
+pub(crate) use reconcile::{
+    ClaimError, KeyChange, OfflineHost, OnceError, Previewer, Review, Severity, StatePlan,
+    check_templates, describe_error, guess_type_mistakes, read_state, render_offline,
+    request_retry, write_once,
 };
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::file::from_node;

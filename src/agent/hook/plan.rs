@@ -14,7 +14,7 @@ use super::subject::Subject;
 use super::user::{User, UserError};
 
 /// The timeout of a hook's command without a `timeout` of its own.
-const TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The plan of one hook.
 #[derive(Clone)]

@@ -69,7 +69,7 @@ impl Shutdown {
     }
 
     /// Set the grace period to the longest of these timeouts; without any it stays at 30 seconds.
-    pub(super) fn set_grace(&self, timeouts: impl Iterator<Item = Duration>) {
+    pub(crate) fn set_grace(&self, timeouts: impl Iterator<Item = Duration>) {
         if let Some(longest) = timeouts.max() {
             self.grace.send_replace(longest);
         }

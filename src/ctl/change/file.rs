@@ -65,7 +65,7 @@ impl LoadedKeys<'_> {
         let no_values = self.flags.no_values;
         let json = plan.keys.iter().map(|diff| to_json(diff, no_values));
         report.add("keys", &format_plan(&plan, no_values), json.collect())?;
-        check_template_keys(session, self.wanted.api, &list_new_values(&plan)).await?;
+        check_template_keys(session, &self.wanted, &list_new_values(&plan)).await?;
         Ok(plan)
     }
 

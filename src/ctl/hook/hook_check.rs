@@ -1,12 +1,13 @@
 //! `etcdctl hook check` and `etcdctl hook run --once`: what the hooks would do, without doing it.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::hook_service::print_line;
 use crate::agent::hook::{
     Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
-    find_if_empty,
+    find_if_empty, guess_type_mistakes,
 };
 use crate::agent::services::warn_of_unknown_names;
 use crate::client::Request;
@@ -32,7 +33,7 @@ pub(crate) fn check(
     for name in names {
         for warning in hooks
             .read(name)
-            .map(|hook| hook.warnings)
+            .map(|hook| hook.list_warnings())
             .unwrap_or_default()
         {
             print_line(Some(name), &format!("warning: {warning}"));
@@ -56,41 +57,31 @@ pub(crate) fn check(
         }
     }
     errors.extend(find_conflicts(hooks, &plans));
-    plans.retain(|plan| {
-        let checked = check_templates(plan);
-        for warning in plan.warnings().iter().chain(checked.iter().flatten()) {
-            print_line(Some(&plan.name), &format!("warning: {warning}"));
-        }
-        checked
-            .map_err(|error| errors.push(format!("{}: error: {error}", plan.name)))
-            .is_ok()
-    });
-    plans.retain(|plan| plan.has_templates() || plan.at_once.is_some());
 
     warn_of_unknown_services(global, &plans)?;
     warn_of_keys_elsewhere(global, &subjects)?;
 
-    let mut skipped = Vec::new();
-    if !plans.is_empty() {
-        run(async || {
-            let client = match open(global, &plans).await {
-                Ok(session) => session.client,
-                Err(exit) => {
-                    skipped.push(exit.message);
-                    return Ok(());
-                }
-            };
-            let mut previewer = Previewer::default();
-            for plan in &plans {
-                match previewer.preview(plan, &client, print_line).await {
-                    Ok(Ok(_)) => {}
-                    Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
-                    Err(error) => skipped.push(error.to_string()),
-                }
+    let mut valid = Vec::new();
+    for plan in plans {
+        warn(&plan, &plan.warnings());
+        match check_templates(&plan) {
+            Ok(warnings) => {
+                warn(&plan, &warnings);
+                valid.push(plan);
             }
+            Err(error) => errors.push(format!("{}: error: {error}", plan.name)),
+        }
+    }
+
+    valid.retain(|plan| plan.has_templates() || plan.at_once.is_some());
+    let mut skipped = Vec::new();
+    if !valid.is_empty() {
+        run(async || {
+            skipped = render_each(global, &valid, &mut errors).await;
             Ok(())
         })?;
     }
+
     for reason in skipped {
         let reason = reason.lines().map(str::trim).collect::<Vec<_>>().join("; ");
         if must_render {
@@ -103,6 +94,58 @@ pub(crate) fn check(
         Ok(())
     } else {
         Err(Exit::plain(1, errors.join("\n")))
+    }
+}
+
+/// Renders hooks from the current keys, which prints their warnings. Returns the reasons why keys could not be read.
+async fn render_each(
+    global: &GlobalOptions,
+    plans: &[StatePlan],
+    errors: &mut Vec<String>,
+) -> Vec<String> {
+    let client = match open(global, plans).await {
+        Ok(session) => session.client,
+        Err(exit) => {
+            plans.iter().for_each(warn_without_keys);
+            return vec![exit.message];
+        }
+    };
+
+    let mut previewer = Previewer::default();
+    let mut skipped = Vec::new();
+    for plan in plans {
+        match previewer.preview(plan, &client, print_once).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
+            Err(error) => {
+                warn_without_keys(plan);
+                skipped.push(error.to_string());
+            }
+        }
+    }
+    skipped
+}
+
+/// Prints the probable type mistakes of a hook whose keys cannot be read.
+fn warn_without_keys(plan: &StatePlan) {
+    warn(plan, &guess_type_mistakes(plan));
+}
+
+fn warn(plan: &StatePlan, warnings: &[String]) {
+    for warning in warnings {
+        print_once(Some(&plan.name), &format!("warning: {warning}"));
+    }
+}
+
+/// Prints a line unless it was printed before. Compiling and rendering a template can give the same warning.
+fn print_once(hook: Option<&str>, text: &str) {
+    thread_local! {
+        static PRINTED: RefCell<BTreeSet<(Option<String>, String)>> = RefCell::default();
+    }
+
+    let line = (hook.map(String::from), text.to_owned());
+    if PRINTED.with_borrow_mut(|printed| printed.insert(line)) {
+        print_line(hook, text);
     }
 }
 

@@ -10,6 +10,9 @@ pub(super) mod hook_new;
 pub(super) mod hook_retry;
 pub(super) mod hook_service;
 pub(super) mod hook_status;
+mod hook_write;
+pub(super) mod render;
+mod template_findings;
 
 use std::path::{Path, PathBuf};
 
@@ -21,8 +24,9 @@ use super::{Exit, GlobalOptions, args};
 use crate::agent::hook::{
     Api, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, TEMPLATE_ITEM_KEYS, run_hooks,
 };
-pub(crate) use hook_changes::{check_template_keys, render_changes};
+pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
+pub(crate) use template_findings::check_template_keys;
 
 /// The directory of hooks.
 pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";
@@ -129,11 +133,15 @@ pub(super) fn command() -> Command {
                     args::switch("all", "Run all hooks; invalid ones are reported and skipped."),
                     args::switch(
                         "once",
-                        "Dry run: print what the templates would change in their files, and exit.",
+                        "Dry run: print what the templates would change in their files, and exit. hook write writes them.",
                     ),
                     state_option(),
                 ]),
         )
+        .subcommand(hook_write::command().args([
+            directory_option(),
+            state_option().help(format!("Directory of the state files of the hook service (default: {STATE_DIRECTORY}).")),
+        ]))
         .subcommand(hook_accept::command().arg(state_option()))
         .subcommand(hook_retry::command().arg(state_option()))
         .subcommand(hook_status::command().arg(state_option()))
@@ -203,8 +211,22 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         Some(("run", matches)) => run_until_stopped(global, matches),
         Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
+        Some(("write", matches)) => {
+            // Ignore STATE_DIRECTORY, because in ExecStartPre= it belongs to another service.
+            let state = matches.get_one::<PathBuf>("state-dir");
+            let state = state.map_or(Path::new(STATE_DIRECTORY), PathBuf::as_path);
+
+            let hooks = open_directory(matches)?;
+            hook_write::run(
+                global,
+                matches,
+                &hooks,
+                &names_or_all(&hooks, matches)?,
+                state,
+            )
+        }
         _ => Err(Exit::usage(
-            "hook: expected accept, check, convert, list, metrics, new, retry, run or status",
+            "hook: expected accept, check, convert, list, metrics, new, retry, run, status or write",
         )),
     }
 }

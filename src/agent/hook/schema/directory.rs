@@ -88,6 +88,23 @@ impl HookDirectory {
         Ok(Self { path, names })
     }
 
+    /// Returns the sorted names of the hooks in a directory, whoever owns it.
+    pub(crate) fn list_names(path: &Path) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in std::fs::read_dir(path)? {
+            let name = entry?.file_name();
+            let name = name.to_string_lossy();
+            if let Some(name) = name.strip_suffix(EXTENSION)
+                && !name.is_empty()
+                && !name.starts_with('.')
+            {
+                names.push(name.to_owned());
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
     /// The path of the directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
@@ -200,19 +217,7 @@ pub(crate) fn read_safe_text(path: &Path) -> Result<String, HookError> {
 
 fn read_names(path: &Path) -> Result<Vec<String>, Cause> {
     check_owner_and_mode(&std::fs::metadata(path).map_err(Cause::Unreadable)?)?;
-    let mut names = Vec::new();
-    for entry in std::fs::read_dir(path).map_err(Cause::Unreadable)? {
-        let name = entry.map_err(Cause::Unreadable)?.file_name();
-        let name = name.to_string_lossy();
-        if let Some(name) = name.strip_suffix(EXTENSION)
-            && !name.is_empty()
-            && !name.starts_with('.')
-        {
-            names.push(name.to_owned());
-        }
-    }
-    names.sort();
-    Ok(names)
+    HookDirectory::list_names(path).map_err(Cause::Unreadable)
 }
 
 fn read_text(path: &Path) -> Result<String, Cause> {

@@ -8,7 +8,7 @@ use crate::yaml::node::{Node, Value};
 pub(super) const NAMES: [&str; 4] = ["vars", "strict", "check", "drift"];
 
 /// The placeholder for the host's name in `vars`.
-const HOST: &str = "${host}";
+pub(crate) const HOST: &str = "${host}";
 
 /// Maximum number of documents in `vars`.
 const VARS_MAX: usize = 64;

@@ -1,0 +1,169 @@
+//! The hooks of a checkout, whose files `etcdctl render` writes below a directory on another machine.
+//!
+//! That machine may lack the host's users, so `user` and `owner` have no effect. The owners of the hook files do not matter.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use super::command::{self, CommandSpec, Input};
+use super::plan::TIMEOUT;
+use super::schema::file::{Hook, Problem, parse};
+use super::schema::template::{Template, TemplateText};
+use super::shutdown::Shutdown;
+use crate::host::atomic_file::{self, Attributes};
+use crate::host::target::{Missing, open_target};
+use crate::user_file;
+use crate::yaml::read::read_first;
+
+/// The permissions of a file without `mode`, as on a new host.
+const DEFAULT_MODE: u32 = 0o644;
+
+/// A hook from a directory or from a key.
+pub(crate) struct CheckoutHook {
+    pub(crate) hook: Hook,
+    /// The base of relative `source` paths.
+    pub(crate) directory: PathBuf,
+}
+
+/// The reason why the files of a hook are missing or refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CheckoutError {
+    #[error("cannot read {0}: {1}")]
+    Unreadable(String, io::Error),
+    /// The file or key of the hook, and its problems.
+    #[error("{}", format_problems(.0, .1))]
+    Invalid(String, Vec<Problem>),
+    #[error(
+        "{0}: a hook in a key cannot read a local file; replace `source` by `source-key` or `inline`"
+    )]
+    LocalSource(String),
+    #[error("cannot write {0}: {1}")]
+    Write(PathBuf, io::Error),
+    /// The file, and the outcome of its check.
+    #[error("the check of {0} {1}")]
+    Check(PathBuf, String),
+}
+
+impl CheckoutHook {
+    /// Reads the file of a hook.
+    pub(crate) fn from_file(path: &Path) -> Result<Self, CheckoutError> {
+        let origin = path.display().to_string();
+        let bytes = if path.is_file() {
+            user_file::read_bytes(path, user_file::SIZE_MAX)
+        } else {
+            Err(io::Error::other("not a regular file"))
+        };
+
+        let text = decode(&origin, bytes)?;
+        Ok(Self {
+            hook: parse(&text).map_err(|problems| CheckoutError::Invalid(origin, problems))?,
+            directory: path.parent().map(PathBuf::from).unwrap_or_default(),
+        })
+    }
+
+    /// Parses a hook that is the value of a key. Such a hook is strict by default.
+    pub(crate) fn from_key(key: &str, value: &[u8]) -> Result<Self, CheckoutError> {
+        let text = decode(key, user_file::read_bytes_from(value, user_file::SIZE_MAX))?;
+        let mut hook =
+            parse(&text).map_err(|problems| CheckoutError::Invalid(key.to_owned(), problems))?;
+
+        // CI renders pull requests, so a keys file must not reach CI's own files.
+        let is_local = |template: &Template| matches!(template.text, TemplateText::File(_));
+        if hook.templates.iter().any(is_local) {
+            return Err(CheckoutError::LocalSource(key.to_owned()));
+        }
+
+        let sets_strict = read_first(&text).is_ok_and(|(node, _)| node.get("strict").is_some());
+        hook.files.is_strict |= !sets_strict;
+        Ok(Self {
+            hook,
+            directory: PathBuf::new(),
+        })
+    }
+
+    /// Writes the text of each template with `root` as `/`, and returns the absolute paths.
+    pub(crate) fn write(
+        &self,
+        root: &Path,
+        texts: &[String],
+    ) -> Result<Vec<PathBuf>, CheckoutError> {
+        let mut paths = Vec::new();
+        for (template, text) in self.hook.templates.iter().zip(texts) {
+            let written = write_below(root, template, text);
+            paths
+                .push(written.map_err(|error| CheckoutError::Write(template.dest.clone(), error))?);
+        }
+        Ok(paths)
+    }
+
+    /// Runs the per-file checks on the `paths` that [`Self::write`] has returned, until one fails.
+    pub(crate) async fn check(
+        &self,
+        name: &str,
+        paths: &[PathBuf],
+        hides_output: bool,
+        shutdown: &Shutdown,
+    ) -> Result<(), CheckoutError> {
+        // Keep the output of a check out of stdout, which has the result of the command.
+        let redirection = if hides_output {
+            r#"exec "$@" >/dev/null 2>&1"#
+        } else {
+            r#"exec "$@" >&2"#
+        };
+
+        for (template, path) in self.hook.templates.iter().zip(paths) {
+            let Some(check) = &template.check else {
+                continue;
+            };
+
+            let shell = ["/bin/sh", "-c", redirection, "check"].map(String::from);
+            let words = shell
+                .into_iter()
+                .chain(check.command(&path.to_string_lossy()));
+            let spec = CommandSpec {
+                words: words.map(OsString::from).collect(),
+                environment: self.hook.environment.clone(),
+                user: None,
+                json: false,
+                timeout: Some(self.hook.timeout.unwrap_or(TIMEOUT)),
+            };
+            let input = Input {
+                context: vec![("ETCD_HOOK_NAME", name.to_owned())],
+                ..Input::default()
+            };
+
+            let outcome = command::run(Arc::new(spec), input, shutdown.stage.clone()).await;
+            if !outcome.is_success() {
+                return Err(CheckoutError::Check(path.clone(), outcome.to_string()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn decode(origin: &str, bytes: io::Result<Vec<u8>>) -> Result<String, CheckoutError> {
+    let text = bytes.and_then(user_file::decode);
+    text.map_err(|error| CheckoutError::Unreadable(origin.to_owned(), error))
+}
+
+/// Writes one file. Neither `..` nor a symbolic link leads out of `root`.
+fn write_below(root: &Path, template: &Template, text: &str) -> io::Result<PathBuf> {
+    let target = open_target(root, &template.dest, Missing::Created)?;
+    let target = target.ok_or(io::ErrorKind::NotFound)?;
+
+    // Drop setuid and setgid, which would grant the rights of the wrong user.
+    let mode = template.mode.unwrap_or(DEFAULT_MODE) & 0o777;
+    atomic_file::remove_if_exists(&target)?;
+    atomic_file::create(&target, text.as_bytes(), Attributes::from_mode(mode))?;
+    fs::canonicalize(&*target)
+}
+
+fn format_problems(origin: &str, problems: &[Problem]) -> String {
+    let lines = problems.iter().map(|problem| match problem.line {
+        Some(line) => format!("{origin}:{line}: {problem}"),
+        None => format!("{origin}: {problem}"),
+    });
+    lines.collect::<Vec<_>>().join("; ")
+}

@@ -1,0 +1,36 @@
+//! The part of a hook that its host reports, so that `diff` and `apply` can render its stored templates. Pure.
+
+use super::file::Hook;
+use super::template::{Syntax, TemplateText};
+use crate::fleet::report::inputs::{StoredTemplate, TemplateInputs};
+
+impl Hook {
+    /// Returns the inputs of its templates; none if it has no templates.
+    pub(crate) fn to_template_inputs(&self) -> Option<TemplateInputs> {
+        if self.templates.is_empty() {
+            return None;
+        }
+
+        let mut templates = Vec::new();
+        for template in &self.templates {
+            if let TemplateText::Key(key) = &template.text {
+                templates.push(StoredTemplate {
+                    key: key.clone(),
+                    is_ansible: template.syntax == Syntax::Ansible,
+                });
+            }
+        }
+
+        let keys = [&self.key].into_iter().chain(&self.more_keys);
+        let vars = self.files.vars.iter().map(|key| key.as_str().to_owned());
+        Some(TemplateInputs {
+            api: self.api,
+            keys: keys.cloned().collect(),
+            is_recursive: self.recursive,
+            vars: vars.collect(),
+            is_strict: self.files.is_strict,
+            templates,
+            has_environment: !self.environment.is_empty(),
+        })
+    }
+}

@@ -1,0 +1,301 @@
+//! `etcdctl render`: the files of a host, without a server.
+
+mod site;
+
+use std::collections::BTreeMap;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHint};
+use serde::Serialize;
+use serde_json::json;
+
+use self::site::{Hooks, SiteKeys};
+use super::DIRECTORY;
+use super::hook_service::print_line;
+use crate::agent::hook::{CheckoutHook, OfflineHost, Shutdown, describe_error, render_offline};
+use crate::ctl::terminal::diff::to_safe_line;
+use crate::ctl::{Exit, GlobalOptions, session};
+use crate::fleet::report::is_valid_name;
+
+const HELP: &str = "\
+Example: etcdctl render site.yaml stand-ins.yaml --host w1 --out rendered
+
+A template with dest: /etc/web.conf is written to rendered/etc/web.conf. No command runs, unless --check is given. \
+Exits with 1 if a hook fails; the files of the other hooks are still written.";
+
+#[derive(Parser)]
+#[command(name = "render", about = "Write the files of a host from a keys file, without a server.", after_help = HELP)]
+struct RenderFlags {
+    #[arg(
+        value_name = "FILE",
+        required = true,
+        value_hint = ValueHint::FilePath,
+        help = "Keys file; - for stdin. Further files add or replace keys, such as secrets and announcements."
+    )]
+    files: Vec<PathBuf>,
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        value_hint = ValueHint::DirPath,
+        help = "Directory that stands for / on the host. A new one gets mode 0700."
+    )]
+    out: PathBuf,
+    #[arg(
+        long,
+        value_name = "NAME",
+        help = "Name of the host, for host.name and for the keys of vars."
+    )]
+    host: Option<String>,
+    #[arg(long, value_name = "ADDRESS", help = "Value of host.address.")]
+    address: Option<String>,
+    #[arg(
+        long,
+        alias = "dir",
+        value_name = "DIRECTORY",
+        value_hint = ValueHint::DirPath,
+        help = "Directory of the hooks (default without --hooks-from: hooks.d beside FILE, or else /etc/etcd/hooks.d)."
+    )]
+    hooks_dir: Option<PathBuf>,
+    #[arg(
+        long,
+        value_name = "PREFIX",
+        value_delimiter = ',',
+        help = "Prefix in the keys files whose keys are hook files. Can be repeated."
+    )]
+    hooks_from: Vec<String>,
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        help = "Hook to render (default: all). Can be repeated."
+    )]
+    hook: Vec<String>,
+    #[arg(
+        long,
+        help = "Run the check of each template on its file, as the current user."
+    )]
+    check: bool,
+}
+
+/// The result of one hook.
+#[derive(Default, Serialize)]
+struct HookResult {
+    name: String,
+    files: Vec<PathBuf>,
+    warnings: Vec<String>,
+    error: Option<String>,
+}
+
+/// The writer of one host's files.
+struct HostRenderer<'a> {
+    keys: &'a SiteKeys,
+    host: OfflineHost,
+    root: PathBuf,
+    /// The hook of each `dest` so far.
+    writers: BTreeMap<PathBuf, String>,
+}
+
+/// Returns the command line.
+pub(crate) fn command() -> Command {
+    RenderFlags::command()
+}
+
+/// Writes the files of all selected hooks, and prints their paths.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let flags =
+        RenderFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+    if !flags.host.as_deref().is_none_or(is_valid_name) {
+        return Err(Exit::usage(
+            "--host: expected a name as etcdctl host list shows it",
+        ));
+    }
+
+    let keys = SiteKeys::read(&flags.files)?;
+    let hooks = select_hooks(&flags, &keys)?;
+    let mut renderer = HostRenderer {
+        keys: &keys,
+        host: OfflineHost {
+            name: flags.host,
+            address: flags.address,
+        },
+        root: create_root(&flags.out)?,
+        writers: BTreeMap::new(),
+    };
+
+    let mut results = Vec::new();
+    for (name, hook) in &hooks {
+        let mut result = HookResult {
+            name: name.clone(),
+            ..HookResult::default()
+        };
+        result.error = match hook {
+            Ok(hook) => renderer.write(hook, &mut result).err(),
+            Err(error) => Some(error.to_string()),
+        };
+        results.push(result);
+    }
+
+    // Check only now, because a file may include one of another hook.
+    if flags.check {
+        session::runtime()?.block_on(run_checks(&hooks, &keys, &mut results))?;
+    }
+
+    for path in results.iter_mut().flat_map(|result| &mut result.files) {
+        *path = flags
+            .out
+            .join(path.strip_prefix(&renderer.root).unwrap_or(path));
+    }
+    report(global, &results)
+}
+
+/// Returns the hooks that the flags name, except those without templates.
+fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
+    let mut hooks = keys.read_hooks(&flags.hooks_from)?;
+    if let Some(directory) = &flags.hooks_dir {
+        site::add_directory(&mut hooks, directory)?;
+    } else if flags.hooks_from.is_empty() {
+        let beside = flags
+            .files
+            .first()
+            .map(|file| file.with_file_name("hooks.d"));
+        let beside = beside.filter(|directory| directory.is_dir());
+        site::add_directory(
+            &mut hooks,
+            beside.as_deref().unwrap_or(Path::new(DIRECTORY)),
+        )?;
+    }
+
+    hooks.retain(|_, found| {
+        !found
+            .as_ref()
+            .is_ok_and(|found| found.hook.templates.is_empty())
+    });
+    if let Some(name) = flags.hook.iter().find(|name| !hooks.contains_key(*name)) {
+        return Err(Exit::usage(format!(
+            "--hook: there is no hook {name} with `templates`"
+        )));
+    }
+    hooks.retain(|name, _| flags.hook.is_empty() || flags.hook.contains(name));
+
+    if hooks.is_empty() {
+        return Err(Exit::usage(
+            "found no hook with `templates`; name the hooks with --hooks-dir or --hooks-from",
+        ));
+    }
+    Ok(hooks)
+}
+
+/// Creates the directory of `--out`, and returns its canonical path.
+fn create_root(out: &Path) -> Result<PathBuf, Exit> {
+    // Use 0700, because on the host a file may rely on the permissions of its directory.
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
+    let root = created
+        .and_then(|()| out.canonicalize())
+        .map_err(|error| Exit::usage(format!("cannot create {}: {error}", out.display())))?;
+
+    if root == Path::new("/") {
+        return Err(Exit::usage(
+            "--out must not be /; to write the files of this host, use etcdctl hook write",
+        ));
+    }
+    if root.to_str().and(out.to_str()).is_none() {
+        return Err(Exit::usage("--out: the path must be UTF-8"));
+    }
+    Ok(root)
+}
+
+impl HostRenderer<'_> {
+    /// Writes the files of one hook, and adds their paths and its warnings to `result`.
+    fn write(&mut self, found: &CheckoutHook, result: &mut HookResult) -> Result<(), String> {
+        let CheckoutHook { hook, directory } = found;
+        result.warnings = self.keys.warn_of_missing(hook);
+        result.warnings.extend(hook.list_warnings());
+
+        for template in &hook.templates {
+            let writer = self.writers.entry(template.dest.clone());
+            let writer = writer.or_insert_with(|| result.name.clone());
+            if *writer != result.name {
+                return Err(format!(
+                    "{} is also written by the hook {writer}; select the hooks of this host with --hook",
+                    template.dest.display()
+                ));
+            }
+        }
+
+        let keys = self.keys.list(hook.api);
+        let rendering = render_offline(&result.name, hook, directory, &keys, &self.host);
+        result.warnings.extend(rendering.warnings);
+        let texts = rendering
+            .texts
+            .map_err(|error| describe_error(&error, self.keys.has_secret_template(hook)))?;
+
+        result.files = found
+            .write(&self.root, &texts)
+            .map_err(|error| error.to_string())?;
+        Ok(())
+    }
+}
+
+/// Runs the per-file checks of the hooks whose files were written.
+async fn run_checks(
+    hooks: &Hooks,
+    keys: &SiteKeys,
+    results: &mut [HookResult],
+) -> Result<(), Exit> {
+    let shutdown = Shutdown::listen()
+        .map_err(|error| Exit::usage(format!("cannot install signal handlers: {error}")))?;
+    shutdown.set_grace([Duration::ZERO].into_iter());
+
+    for result in results.iter_mut().filter(|result| result.error.is_none()) {
+        let Some(Ok(found)) = hooks.get(&result.name) else {
+            continue;
+        };
+        if found.hook.files.check.is_some() {
+            let warning = "the hook-level `check` was not run, because it needs the files at their real paths";
+            result.warnings.push(warning.to_owned());
+        }
+
+        let is_secret = keys.has_secret_value(&found.hook);
+        result.error = match found
+            .check(&result.name, &result.files, is_secret, &shutdown)
+            .await
+        {
+            Ok(()) => None,
+            Err(error) if is_secret => Some(format!("{error}; `secret: true` hides its output")),
+            Err(error) => Some(error.to_string()),
+        };
+    }
+    Ok(())
+}
+
+/// Prints the paths and the warnings, and fails with the errors.
+fn report(global: &GlobalOptions, results: &[HookResult]) -> Result<(), Exit> {
+    let mut paths = String::new();
+    let mut errors = Vec::new();
+    for result in results {
+        for warning in &result.warnings {
+            print_line(Some(&result.name), &format!("warning: {warning}"));
+        }
+        for path in &result.files {
+            paths += &to_safe_line(path.as_os_str().as_encoded_bytes());
+            paths.push('\n');
+        }
+        if let Some(error) = &result.error {
+            errors.push(to_safe_line(
+                format!("{}: error: {error}", result.name).as_bytes(),
+            ));
+        }
+    }
+
+    // A closed pipe must not hide the errors.
+    let printed = global
+        .output
+        .print_result(&paths, &json!({ "hooks": results }));
+    if !errors.is_empty() {
+        return Err(Exit::plain(1, errors.join("\n")));
+    }
+    Ok(printed?)
+}

@@ -1,0 +1,178 @@
+//! The inputs of `etcdctl render`: the merged keys files, and the hooks.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use crate::agent::hook::{Api, CheckoutError, CheckoutHook, Hook, HookDirectory, is_name};
+use crate::ctl::Exit;
+use crate::ctl::hook::hook_service::print_line;
+use crate::ctl::terminal::diff::to_safe_line;
+use crate::keys_file::{KeysFile, list_parents};
+
+/// Hooks by name, valid or not.
+pub(super) type Hooks = BTreeMap<String, Result<CheckoutHook, CheckoutError>>;
+
+/// The keys of all files. A key of a later file replaces that of an earlier one.
+#[derive(Default)]
+pub(super) struct SiteKeys(BTreeMap<(Api, String), SiteValue>);
+
+struct SiteValue {
+    bytes: Vec<u8>,
+    /// Whether its file has `secret: true`.
+    is_secret: bool,
+}
+
+impl SiteKeys {
+    /// Reads the files, and prints their warnings.
+    pub(super) fn read(paths: &[PathBuf]) -> Result<Self, Exit> {
+        let mut keys = Self::default();
+        for path in paths {
+            let file = KeysFile::read(path).map_err(|error| {
+                let line = error
+                    .line
+                    .map(|line| format!(":{line}"))
+                    .unwrap_or_default();
+                Exit::usage(to_safe_line(
+                    format!("{}{line}: {error}", path.display()).as_bytes(),
+                ))
+            })?;
+            for (line, text) in file.list_warnings() {
+                print_line(None, &format!("warning: {}:{line}: {text}", path.display()));
+            }
+
+            for (key, value) in file.values() {
+                let value = SiteValue {
+                    bytes: value.to_vec(),
+                    is_secret: file.is_secret,
+                };
+                keys.0
+                    .insert((file.api.unwrap_or_default(), key.to_owned()), value);
+            }
+        }
+
+        keys.check_tree()?;
+        Ok(keys)
+    }
+
+    /// Fails if the files together make a v2 key both a value and a directory.
+    fn check_tree(&self) -> Result<(), Exit> {
+        for (_, key) in self.0.keys().filter(|(api, _)| *api == Api::V2) {
+            let has_value = |parent: &&str| self.0.contains_key(&(Api::V2, (*parent).to_owned()));
+            if let Some(parent) = list_parents(key).find(has_value) {
+                return Err(Exit::usage(format!(
+                    "{parent} has a value in one file, so in v2 it cannot be the directory of {key} in another"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the keys and values of one keyspace.
+    pub(super) fn list(&self, wanted: Api) -> Vec<(&[u8], &[u8])> {
+        self.0
+            .iter()
+            .filter(|((api, _), _)| *api == wanted)
+            .map(|((_, key), value)| (key.as_bytes(), value.bytes.as_slice()))
+            .collect()
+    }
+
+    /// Returns a warning for each key of a hook that no file has.
+    pub(super) fn warn_of_missing(&self, hook: &Hook) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for subject in hook.subject().with_keys(&hook.more_keys) {
+            let matching = self.0.keys().filter(|(_, key)| subject.has_key(key));
+            let apis: Vec<Api> = matching.map(|(api, _)| *api).collect();
+            if apis.contains(&hook.api) {
+                continue;
+            }
+
+            let remedy = if apis.is_empty() {
+                "add a further keys file with stand-ins for its keys"
+            } else {
+                "give the keys file and the hook the same `api`"
+            };
+            warnings.push(format!("no keys file has {}; {remedy}", subject.label()));
+        }
+        warnings
+    }
+
+    /// Returns whether a hook watches a key of a secret file.
+    pub(super) fn has_secret_value(&self, hook: &Hook) -> bool {
+        let subjects = hook.subject().with_keys(&hook.more_keys);
+        self.list_secrets(hook.api)
+            .any(|key| subjects.iter().any(|subject| subject.has_key(key)))
+    }
+
+    /// Returns whether a template of a hook is a key of a secret file.
+    pub(super) fn has_secret_template(&self, hook: &Hook) -> bool {
+        let labels = hook.list_source_keys();
+        self.list_secrets(hook.api)
+            .any(|key| labels.contains(&hook.api.label(key)))
+    }
+
+    fn list_secrets(&self, wanted: Api) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .filter(move |((api, _), value)| *api == wanted && value.is_secret)
+            .map(|((_, key), _)| key.as_str())
+    }
+
+    /// Parses each key below these prefixes as a hook.
+    pub(super) fn read_hooks(&self, prefixes: &[String]) -> Result<Hooks, Exit> {
+        let mut hooks = Hooks::new();
+        for prefix in prefixes {
+            let directory = format!("{}/", prefix.trim_end_matches('/'));
+            let count_before = hooks.len();
+
+            for ((_, key), value) in &self.0 {
+                let Some(name) = key.strip_prefix(&directory) else {
+                    continue;
+                };
+
+                let name = name.strip_suffix(".yaml").unwrap_or(name);
+                if !is_name(name) {
+                    return Err(Exit::usage(format!(
+                        "{key} is not a hook: each key directly below {prefix} must hold a whole hook file, as in `web: !file web.yaml`"
+                    )));
+                }
+                if hooks.contains_key(name) {
+                    return Err(Exit::usage(format!(
+                        "{key} is a second hook with the name {name}; rename one of them"
+                    )));
+                }
+                hooks.insert(name.to_owned(), CheckoutHook::from_key(key, &value.bytes));
+            }
+
+            if hooks.len() == count_before {
+                return Err(Exit::usage(format!(
+                    "--hooks-from: no keys file has a key below {prefix}"
+                )));
+            }
+        }
+        Ok(hooks)
+    }
+}
+
+/// Adds the hooks of a directory. They replace hooks of the same name.
+pub(super) fn add_directory(hooks: &mut Hooks, directory: &Path) -> Result<(), Exit> {
+    let names = HookDirectory::list_names(directory).map_err(|error| {
+        Exit::usage(format!(
+            "cannot read the hooks in {}: {error}; name them with --hooks-dir or --hooks-from",
+            directory.display()
+        ))
+    })?;
+    HookDirectory::warn_of_misnamed(directory, print_line);
+
+    for name in names {
+        let path = directory.join(format!("{name}.yaml"));
+        if hooks.contains_key(&name) {
+            let warning = format!(
+                "warning: {} replaces the hook in the keys file",
+                path.display()
+            );
+            print_line(Some(&name), &warning);
+        }
+        hooks.insert(name, CheckoutHook::from_file(&path));
+    }
+    Ok(())
+}

@@ -1,0 +1,171 @@
+//! The errors and warnings about templates that `etcdctl diff` and `etcdctl apply` print. They contain no values.
+
+use std::collections::BTreeSet;
+
+use super::hook_service::print_line;
+use crate::agent::hook::{KeyChange, Review, Severity, is_within};
+use crate::ctl::Exit;
+use crate::ctl::session::Session;
+use crate::ctl::terminal::diff::to_safe_line;
+use crate::fleet::history::WantedKeys;
+use crate::fleet::report::TemplateUse;
+use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate, TemplateInputs};
+
+/// The warnings that a command has printed.
+#[derive(Default)]
+pub(crate) struct ShownWarnings(BTreeSet<String>);
+
+/// Prints the warnings about the hooks of a keys file.
+///
+/// # Errors
+///
+/// The change gives a reported hook an invalid template, invalid variables or, with `strict`, a type mistake.
+pub(crate) async fn check_template_keys(
+    session: &Session,
+    wanted: &WantedKeys,
+    changes: &[KeyChange<'_>],
+) -> Result<ShownWarnings, Exit> {
+    let hooks = fetch_hooks(session, wanted).await?;
+    let mut review = Review::new(&session.client, changes, session.hides_values());
+    for hook in &hooks {
+        let is_affected = review.is_affected(&hook.inputs);
+        if is_affected {
+            review.check(hook, false).await;
+        }
+        add_reported(&mut review, hook, is_affected);
+    }
+
+    if !changes.is_empty() {
+        let uses = session.client.fetch_template_uses().await?;
+        for used in uses.iter().filter(|used| used.api == wanted.api) {
+            warn_of_removal(used, changes);
+
+            // Agents before 0.4.0 report no inputs, and neither does a host that is down since the members started.
+            let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
+            if !templates.any(|template| template.key == used.key)
+                && let Some(hook) = guess_hook(used, wanted)
+                && review.is_affected(&hook.inputs)
+            {
+                review.check(&hook, true).await;
+            }
+        }
+    }
+
+    let mut shown = ShownWarnings::default();
+    shown.print(review)?;
+    Ok(shown)
+}
+
+impl ShownWarnings {
+    /// Prints the warnings that hosts have reported since. Only they can check a template that is not in a key.
+    pub(crate) async fn print_new(mut self, session: &Session, wanted: &WantedKeys) {
+        // Ignore errors, because warnings change no exit status.
+        let mut review = Review::new(&session.client, &[], session.hides_values());
+        for hook in fetch_hooks(session, wanted).await.unwrap_or_default() {
+            add_reported(&mut review, &hook, false);
+        }
+        let _ = self.print(review);
+    }
+
+    /// Prints the new warnings and notes of a review, and fails with its errors.
+    fn print(&mut self, review: Review<'_>) -> Result<(), Exit> {
+        let mut errors = Vec::new();
+        for ((severity, text), origin) in review.findings {
+            let line = to_safe_line(format!("{text} ({origin})").as_bytes());
+            if !self.0.insert(text) {
+                continue;
+            }
+
+            match severity {
+                Severity::Error => errors.push(line),
+                Severity::Warning => print_line(None, &format!("warning: {line}")),
+                Severity::Note => print_line(None, &format!("note: {line}")),
+            }
+        }
+
+        if errors.is_empty() {
+            return Ok(());
+        }
+        Err(Exit::refused(format!(
+            "{}; nothing was changed",
+            errors.join("\n")
+        )))
+    }
+}
+
+/// Fetches the hooks that have a key at, above or below a prefix of the file.
+async fn fetch_hooks(session: &Session, wanted: &WantedKeys) -> Result<Vec<RenderingHook>, Exit> {
+    let overlaps = |key: &String| {
+        let mut prefixes = wanted.prefixes.iter();
+        prefixes.any(|prefix| is_within(key, prefix) || is_within(prefix, key))
+    };
+
+    let mut hooks = session.client.fetch_rendering_hooks().await?;
+    hooks.retain(|hook| hook.inputs.api == wanted.api && hook.inputs.keys.iter().any(overlaps));
+    Ok(hooks)
+}
+
+/// Adds the warnings that the hosts of a hook report. With `is_checked`, those about stored templates are out of date.
+fn add_reported(review: &mut Review<'_>, hook: &RenderingHook, is_checked: bool) {
+    let is_about_stored = |warning: &str| {
+        let templates = hook.inputs.templates.iter();
+        templates
+            .map(|template| format!("{}:", template.key))
+            .any(|start| warning.starts_with(&start))
+    };
+    let time = if is_checked {
+        " before this change"
+    } else {
+        ""
+    };
+
+    for host in &hook.hosts {
+        let origin = format!("reported by the hook {} on {}{time}", hook.name, host.name);
+        for warning in &host.warnings {
+            if !is_checked || !is_about_stored(warning) {
+                review.add(Severity::Warning, warning.clone(), &origin);
+            }
+        }
+    }
+}
+
+fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {
+    if changes.contains(&(used.key.as_bytes(), None)) {
+        let warning = format!(
+            "warning: this removes {}, a template of the hook {} on {}, which fails without it",
+            used.key, used.hook, used.host
+        );
+        print_line(None, &to_safe_line(warning.as_bytes()));
+    }
+}
+
+/// Assumes that the hook of a template watches the prefix which holds that template; none if the file has no such prefix.
+fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> {
+    let prefix = wanted
+        .prefixes
+        .iter()
+        .find(|prefix| is_within(&used.key, prefix))?;
+
+    // A listing of the prefix would lack a hidden template.
+    let is_hidden = used.key[prefix.len()..].contains("/_");
+    let key = if is_hidden { &used.key } else { prefix };
+
+    Some(RenderingHook {
+        name: used.hook.clone(),
+        inputs: TemplateInputs {
+            api: used.api,
+            keys: vec![key.clone()],
+            is_recursive: true,
+            templates: vec![StoredTemplate {
+                key: used.key.clone(),
+                is_ansible: false,
+            }],
+            ..TemplateInputs::default()
+        },
+        hosts: vec![RenderingHost {
+            name: used.host.clone(),
+            address: None,
+            warnings: Vec::new(),
+        }],
+    })
+}

@@ -1,0 +1,49 @@
+//! The inputs of a hook's templates, with which `diff` and `apply` check a change without the hook's file.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::Api;
+
+/// The path of the list of [`RenderingHook`]s.
+pub(crate) const RENDERING_HOOKS_PATH: &str = "/v2/fleet/rendering-hooks";
+
+/// The settings that decide how a hook renders its keys. They contain no value and no command.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct TemplateInputs {
+    pub(crate) api: Api,
+    pub(crate) keys: Vec<String>,
+    pub(crate) is_recursive: bool,
+    /// The keys of the variables, with a literal `${host}`.
+    pub(crate) vars: Vec<String>,
+    pub(crate) is_strict: bool,
+    /// The templates that are keys. Only the host has the others.
+    pub(crate) templates: Vec<StoredTemplate>,
+    /// Whether the hook sets environment variables, which a template may read.
+    pub(crate) has_environment: bool,
+}
+
+/// A template with `source-key`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StoredTemplate {
+    pub(crate) key: String,
+    pub(crate) is_ansible: bool,
+}
+
+/// A hook with templates, and the hosts on which it has the same inputs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RenderingHook {
+    pub(crate) name: String,
+    pub(crate) inputs: TemplateInputs,
+    pub(crate) hosts: Vec<RenderingHost>,
+}
+
+/// A host that runs a [`RenderingHook`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RenderingHost {
+    pub(crate) name: String,
+    pub(crate) address: Option<String>,
+    /// The warnings of its last rendering.
+    pub(crate) warnings: Vec<String>,
+}

@@ -262,9 +262,3 @@ fn escape(value: &Value) -> Value {
         Value::from(text)
     }
 }
-
-/// The layout of `pprint`.
-pub(super) const PRETTY: super::text::Layout = super::text::Layout {
-    indent: 4,
-    has_values: true,
-};

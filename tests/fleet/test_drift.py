@@ -107,6 +107,10 @@ def test_a_rollback_keeps_the_edits_of_a_service_that_rewrites_its_files(host, r
 
     host.put("two")
     host.wait_for("up to date", "two\nstarted\n")
+    if rollout:
+        # A rollback returns to the values that last succeeded on the whole rollout.
+        host.ctl("rollout", "wait", "/config/app")
+
     host.put("bad")
     host.wait_for("rolled back", "two\nstarted\n")
     restart(host)

@@ -14,7 +14,8 @@ use crate::agent::hook::subject::{Api, Subject};
 use crate::config::nearest::nearest;
 use crate::user_file::BOM;
 use crate::yaml::node::{Node, Value};
-use crate::yaml::read::read_first;
+use crate::yaml::read::{Unreadable, read_first};
+use crate::yaml::strict::explain;
 
 /// The number of unknown keys that are reported.
 const UNKNOWN_KEYS_MAX: usize = 20;
@@ -262,7 +263,8 @@ impl fmt::Display for Problem {
 /// part of the schema; a required key is missing; a value is of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
     let whole = |line, kind| Err(vec![Problem { line, kind }]);
-    let node = match read_first(text.trim_start_matches(BOM)) {
+    let text = text.trim_start_matches(BOM);
+    let node = match read_first(text) {
         Ok((node, false)) => node,
         Ok((_, true)) => {
             return whole(
@@ -272,7 +274,7 @@ pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
         }
         Err(error) => {
             let line = Some(error.position.line).filter(|line| *line > 0);
-            return whole(line, ProblemKind::Yaml(error.cause));
+            return whole(line, ProblemKind::Yaml(describe_syntax_error(text, error)));
         }
     };
     if node.value == Value::Null {
@@ -286,6 +288,17 @@ pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
         return whole(Some(key.position.line), ProblemKind::Yaml(message));
     }
     from_node(&node)
+}
+
+/// Returns the parser's message, followed by a common cause that it does not name, such as a tab.
+fn describe_syntax_error(text: &str, error: Unreadable) -> String {
+    let message = error.cause.clone();
+    let hint = explain(text, error);
+
+    if hint.cause.contains(&message) {
+        return message;
+    }
+    format!("{message} (line {}: {})", hint.position.line, hint.cause)
 }
 
 /// Checks the mapping of a hook, from a hook file or a cloud-config.

@@ -186,8 +186,8 @@ fn each_problem_has_its_line_and_what_is_expected() {
         [
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
-            "3: unknown key `frequency`; expected one of api, command, concurrency, debounce, environment, follower, healthy-for, initial, \
-             json, key, on-failure, once, recursive, retry, rollout, services, show-output, templates, timeout, user, verify, \
+            "3: unknown key `frequency`; expected one of api, check, command, concurrency, debounce, drift, environment, follower, healthy-for, initial, \
+             json, key, on-failure, once, recursive, retry, rollout, services, show-output, strict, templates, timeout, user, vars, verify, \
              verify-timeout, wait, withdraw",
         ]
     );
@@ -281,11 +281,11 @@ fn an_invalid_setting_of_a_turn_names_what_is_expected() {
 #[test]
 fn a_setting_without_an_effect_gets_a_warning() {
     for (line, without_rollout, with_rollout) in [
-        ("services: [web]", 1, 0),
+        ("services: [web]", 0, 0),
         ("withdraw: false", 1, 1),
         ("verify-timeout: 5", 1, 0),
         ("follower: false", 0, 1),
-        ("show-output: none", 1, 0),
+        ("show-output: none", 0, 0),
     ] {
         let turn = parse(&format!("{STATE_HOOK}{line}")).expect("a hook").turn;
         assert_eq!(
@@ -299,6 +299,12 @@ fn a_setting_without_an_effect_gets_a_warning() {
             "{line}"
         );
     }
+}
+
+#[test]
+fn a_syntax_error_names_an_invisible_cause() {
+    assert!(problems("vars:\n\t- /a/v\n")[0].contains("line 2: the indentation has a tab"));
+    assert!(problems("key:\u{a0}/a\nvars: /a/v\n")[0].contains("line 1: a no-break space"));
 }
 
 const TEMPLATE_HOOK: &str = "key: [/a, /b]\ntemplates: [{dest: /f, inline: x}]\n";

@@ -22,6 +22,10 @@ use crate::agent::hook::reconcile::tree::{Pages, Tree};
 /// The running executable, also after an upgrade has replaced or removed its file.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
+/// One heap that grows in huge pages. A child starts with fresh memory, whose page faults would be much of its cost.
+const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1:\
+    glibc.malloc.top_pad=0x400000:glibc.malloc.mmap_threshold=0x400000";
+
 /// The interval at which the limits of a silent child are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -67,8 +71,7 @@ impl Worker {
         let child = Command::new(program)
             .arg0("etcdctl")
             .arg(ARGUMENT)
-            // Another arena of glibc would grow by one system call for each page.
-            .env("MALLOC_ARENA_MAX", "1")
+            .env("GLIBC_TUNABLES", MALLOC_TUNABLES)
             .env_remove("RUST_BACKTRACE")
             .stdin(OwnedFd::from(child_socket))
             .stdout(OwnedFd::from(child_stderr.try_clone()?))

@@ -228,3 +228,18 @@ fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
     let text = user_file::read_bytes_from(value, user_file::SIZE_MAX).and_then(user_file::decode);
     text.map_err(|error| PrepareError::Unusable(key.to_owned(), error))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Like any program that embeds the library, the test program cannot be started as a child.
+    #[test]
+    fn templates_compile_in_a_program_without_the_sandbox() {
+        let needs_large_stack = format!("{{{{ {} 1 }}}}", "not ".repeat(1990));
+        check_syntax("t", &needs_large_stack).expect("it is valid");
+
+        let error = check_syntax("t", "a\n{% for %}").expect_err("it is not valid");
+        assert!(error.to_string().starts_with("t:2: "), "{error}");
+    }
+}

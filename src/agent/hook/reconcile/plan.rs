@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::digest::digest;
+use super::engine::Variables;
 use super::host::HostVariable;
 use super::output::{self, Signature, WriteError};
-use super::render::Variables;
 use super::schedule::Wait;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::hold::ACCEPT;

@@ -106,7 +106,7 @@ fn split_surrogate_pair(text: &str) -> Option<(char, &str)> {
 }
 
 /// Replaces the parser's message if the cause is a common one that it does not name.
-fn explain(text: &str, mut error: Unreadable) -> Unreadable {
+pub(crate) fn explain(text: &str, mut error: Unreadable) -> Unreadable {
     if let Some(slip) = find_slip(text, error.position.line) {
         return slip;
     }
@@ -115,6 +115,7 @@ fn explain(text: &str, mut error: Unreadable) -> Unreadable {
         let line = find_last_line(text, |line| line.contains('*'));
         return Unreadable::at_line(line.unwrap_or(1), "the aliases expand to too many nodes");
     }
+
     let number = error.position.line;
     let line = text
         .lines()
@@ -130,6 +131,7 @@ fn explain(text: &str, mut error: Unreadable) -> Unreadable {
             "the indentation has a no-break space; use plain spaces",
         );
     }
+
     if error.is_from_parser {
         error.cause.insert_str(0, "not valid YAML or JSON: ");
         let found = line.chars().nth(error.position.column.saturating_sub(1));

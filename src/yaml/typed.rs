@@ -299,7 +299,8 @@ fn parse_float(whole: &str, fraction: &str) -> Option<f64> {
     let exponent = fraction
         .split_once(['e', 'E'])
         .map(|(_, exponent)| exponent);
-    if exponent.is_some_and(|exponent| !exponent.starts_with(['-', '+'])) {
+    if exponent.is_some_and(|exponent| !exponent.starts_with(['-', '+']) || exponent.contains('_'))
+    {
         return None;
     }
 

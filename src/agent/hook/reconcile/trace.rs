@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 use minijinja::Error;
@@ -31,9 +32,9 @@ thread_local! {
 struct Trace {
     template: String,
     /// The values that were read, by their address.
-    reads: HashMap<usize, Read>,
+    reads: ByAddress<Read>,
     /// The texts that were made from values, by their address. Holding a text keeps its address from being reused.
-    derived: HashMap<usize, (Arc<str>, Origin)>,
+    derived: ByAddress<(Arc<str>, Origin)>,
     /// The bytes that may be added to `derived` before its unused texts are dropped.
     bytes_until_sweep: usize,
     /// The address of the latest read.
@@ -41,6 +42,29 @@ struct Trace {
     clock: u64,
     /// The input of the step that failed.
     culprit: Option<Value>,
+}
+
+type ByAddress<T> = HashMap<usize, T, BuildHasherDefault<AddressHasher>>;
+
+/// A multiplicative hash, which is cheaper than the default one. No user chooses the addresses.
+#[derive(Default)]
+struct AddressHasher(u64);
+
+impl Hasher for AddressHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_usize(usize::from(*byte));
+        }
+    }
+
+    fn write_usize(&mut self, address: usize) {
+        self.0 = (self.0 ^ address as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn finish(&self) -> u64 {
+        // The table uses the low bits, which alignment leaves zero.
+        self.0 ^ (self.0 >> 32)
+    }
 }
 
 struct Read {
@@ -99,16 +123,28 @@ pub(super) fn end() {
 pub(in crate::agent::hook) fn read(node: &TreeNode) -> Option<Arc<str>> {
     let value = node.value.as_ref()?;
     TRACE.with_borrow_mut(|trace| {
-        trace
-            .reads
-            .entry(value.as_ptr().addr())
-            .or_insert_with(|| Read {
-                key: excerpt(node.stored_key()).into(),
-                value: Arc::clone(value),
-                time: 0,
-            });
+        trace.clock += 1;
+        trace.latest = value.as_ptr().addr();
+
+        let read = trace.reads.entry(trace.latest).or_insert_with(|| Read {
+            key: shorten_key(node),
+            value: Arc::clone(value),
+            time: 0,
+        });
+        read.time = trace.clock;
     });
-    Some(read_again(value))
+    Some(Arc::clone(value))
+}
+
+/// Returns the key of a node for messages. The usual key needs no allocation.
+fn shorten_key(node: &TreeNode) -> Arc<str> {
+    const SHORT_BYTES_MAX: usize = 80;
+
+    let key = node.stored_key();
+    if key.len() == node.key.len() && key.len() <= SHORT_BYTES_MAX {
+        return Arc::clone(&node.key);
+    }
+    excerpt(key).into()
 }
 
 /// Returns a result of [`read`], and makes it the latest.

@@ -49,6 +49,12 @@ impl<'c, 's> Code<'c, 's> {
         Some(producer)
     }
 
+    /// Returns the last of several operands if it is a literal, and not only one branch of `or` or `else`.
+    pub(super) fn find_last_literal(self, pc: u32) -> Option<&'c Value> {
+        self.count_operands(pc.checked_sub(2)?)?;
+        self.constant(pc - 1)
+    }
+
     /// Returns an operand that is a literal text.
     pub(super) fn find_text_operand(self, pc: u32, index: usize) -> Option<&'c str> {
         self.constant(self.find_operand(pc, index)?)?.as_str()

@@ -55,7 +55,7 @@ pub(super) struct Probe<T> {
 
 impl<T: Debug + Send + Sync> Object for Probe<T> {}
 
-/// An inspection that changes no value. The first four get one value, and the others a tuple of operands.
+/// An inspection that changes no value.
 #[derive(Debug)]
 pub(super) enum Check {
     Condition(Condition),
@@ -63,6 +63,16 @@ pub(super) enum Check {
     Known(Mistake),
     Field,
     Iteration,
+    Negation,
+    /// Gets a tuple of both operands.
+    Operands(Operator),
+    /// Gets the left operand, and has the right one.
+    LeftOperand(Operator, Value),
+}
+
+/// A kind of operator with two operands.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operator {
     Addition,
     Multiplication,
     Remainder,
@@ -126,18 +136,27 @@ impl Probe<Check> {
             Check::Known(mistake) => rules.report(mistake.clone(), value),
             Check::Field => rules.check_parsed(value),
             Check::Iteration => rules.check_iterated(value),
-            Check::Addition => rules.check_addition(&operand(0), &operand(1)),
-            Check::Multiplication => rules.check_multiplication(&operand(0), &operand(1)),
+            Check::Negation => require_number(value),
+            Check::Operands(operator) => self.check_operator(*operator, &operand(0), &operand(1)),
+            Check::LeftOperand(operator, right) => self.check_operator(*operator, value, right),
+        }
+    }
+
+    fn check_operator(&self, operator: Operator, left: &Value, right: &Value) -> Result<(), Error> {
+        let rules = self.rules;
+        match operator {
+            Operator::Addition => rules.check_addition(left, right),
+            Operator::Multiplication => rules.check_multiplication(left, right),
             // Other text before `%` is a format.
-            Check::Remainder if operand(0).as_str().is_some_and(|text| !is_number(text)) => Ok(()),
-            Check::Remainder | Check::Arithmetic => {
-                require_number(&operand(0))?;
-                require_number(&operand(1))
+            Operator::Remainder if left.as_str().is_some_and(|text| !is_number(text)) => Ok(()),
+            Operator::Remainder | Operator::Arithmetic => {
+                require_number(left)?;
+                require_number(right)
             }
-            Check::Equality => rules.check_equality(&operand(0), &operand(1)),
-            Check::Order => rules.check_order(&operand(0), &operand(1)),
-            Check::Membership => rules.check_membership(&operand(0), &operand(1)),
-            Check::Subscript => rules.check_subscript(&operand(0), &operand(1)),
+            Operator::Equality => rules.check_equality(left, right),
+            Operator::Order => rules.check_order(left, right),
+            Operator::Membership => rules.check_membership(left, right),
+            Operator::Subscript => rules.check_subscript(left, right),
         }
     }
 

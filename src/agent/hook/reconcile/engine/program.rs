@@ -179,7 +179,7 @@ fn refuse_other_templates(name: &str, code: Code<'_, '_>) -> Result<(), RenderEr
             instruction,
             Instruction::Include(_) | Instruction::LoadBlocks
         ) {
-            let message = "`include`, `import` and `extends` are not supported; copy the other template into this one";
+            let message = "unknown statement include, import or extends; instead of an `include`, copy the other template into this one";
             return Err(RenderError::new(locate(name, code.line(pc), message)));
         }
     }

@@ -7,16 +7,25 @@ use minijinja::machinery::{Instruction, Instructions};
 use minijinja::value::Value;
 
 use super::super::ansible;
+use super::super::filters::CHECKED;
 use super::super::trace;
 use super::super::tree::Tree;
 use super::code::{Code, Names, TruthTest};
 use super::findings::Mistake;
-use super::probe::{Action, Check, Condition, Mode, PROBE, Probe};
+use super::probe::{Action, Check, Condition, Mode, Operator, PROBE, Probe};
 use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 
-/// The slot in which MiniJinja caches the lookup of [`PROBE`], which is the only cached filter and test of rewritten code.
+/// The slot in which MiniJinja caches the lookup of [`PROBE`]. Other filters and tests move up by one.
 const PROBE_SLOT: u8 = 0;
+
+/// The number of MiniJinja's cache slots, and its value for none.
+const SLOTS: u8 = 50;
+const NO_SLOT: u8 = u8::MAX;
+
+/// Frequent filters and tests that have no rule and make no new text, and so are spared the cost of a probe.
+const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
+const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
 /// The facts about a template that decide on its probes.
 pub(super) struct Rewriter<'a, 's> {
@@ -136,6 +145,15 @@ impl<'s> Patch<'s> {
 
         self.check_before(code, pc, instruction);
         match *instruction {
+            I::ApplyFilter(name, count, slot)
+                if UNPROBED_FILTERS.contains(&name.trim_start_matches(CHECKED)) =>
+            {
+                self.instructions
+                    .push(I::ApplyFilter(name, count, move_slot(slot)))
+            }
+            I::PerformTest(name, count, slot) if UNPROBED_TESTS.contains(&name) => self
+                .instructions
+                .push(I::PerformTest(name, count, move_slot(slot))),
             I::ApplyFilter(name, count, _) => self.call(Action::Filter(remove_spaces(name)), count),
             I::PerformTest(name, count, _) => self.call(Action::Test(remove_spaces(name)), count),
             I::CallMethod(name, count) => self.call(Action::Method(name.to_owned()), count),
@@ -179,29 +197,32 @@ impl<'s> Patch<'s> {
         use Instruction as I;
 
         let previous = pc.saturating_sub(1);
+        let literal = code.find_last_literal(pc);
         match *instruction {
             // MiniJinja counts the items of `for ... if` in this way.
             I::Add
                 if matches!(code.0.get(pc.saturating_sub(2)), Some(I::Swap))
                     && code.constant(previous).is_some() => {}
-            I::Add => self.check_operands(Check::Addition, 2),
-            I::Mul => self.check_operands(Check::Multiplication, 2),
-            I::Rem => self.check_operands(Check::Remainder, 2),
-            I::Sub | I::Div | I::IntDiv | I::Pow => self.check_operands(Check::Arithmetic, 2),
-            I::Neg => self.check_operands(Check::Arithmetic, 1),
-            I::Eq | I::Ne => self.check_operands(Check::Equality, 2),
-            I::Lt | I::Lte | I::Gt | I::Gte => self.check_operands(Check::Order, 2),
-            I::In => self.check_operands(Check::Membership, 2),
+            I::Add => self.check_operands(Operator::Addition, literal),
+            I::Mul => self.check_operands(Operator::Multiplication, literal),
+            I::Rem => self.check_operands(Operator::Remainder, literal),
+            I::Sub | I::Div | I::IntDiv | I::Pow => {
+                self.check_operands(Operator::Arithmetic, literal)
+            }
+            I::Neg => self.check_top(Check::Negation),
+            I::Eq | I::Ne => self.check_operands(Operator::Equality, literal),
+            I::Lt | I::Lte | I::Gt | I::Gte => self.check_operands(Operator::Order, literal),
+            I::In => self.check_operands(Operator::Membership, literal),
             I::CompareAndPreserve(operator) => {
                 // MiniJinja does not export the type of the operator.
-                let check = match format!("{operator:?}").as_str() {
-                    "Eq" | "Ne" => Check::Equality,
-                    "In" | "NotIn" => Check::Membership,
-                    _ => Check::Order,
+                let kind = match format!("{operator:?}").as_str() {
+                    "Eq" | "Ne" => Operator::Equality,
+                    "In" | "NotIn" => Operator::Membership,
+                    _ => Operator::Order,
                 };
-                self.check_operands(check, 2);
+                self.check_operands(kind, literal);
             }
-            I::GetItem => self.check_operands(Check::Subscript, 2),
+            I::GetItem => self.check_operands(Operator::Subscript, literal),
             // Spare the loops over `ls` a probe for each field of each item.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
@@ -233,18 +254,23 @@ impl<'s> Patch<'s> {
         ]);
     }
 
-    /// Checks the top values of the stack as a tuple, and leaves them there.
-    fn check_operands(&mut self, check: Check, count: usize) {
-        self.instructions.push(Instruction::BuildTuple(Some(count)));
-        self.check_top(check);
-        self.unpack(count);
+    /// Checks the two top values of the stack, and leaves them there. A literal as the right one saves building a tuple.
+    fn check_operands(&mut self, operator: Operator, literal: Option<&Value>) {
+        if let Some(literal) = literal {
+            self.instructions.push(Instruction::Swap);
+            self.check_top(Check::LeftOperand(operator, literal.clone()));
+            self.instructions.push(Instruction::Swap);
+        } else {
+            self.instructions.push(Instruction::BuildTuple(Some(2)));
+            self.check_top(Check::Operands(operator));
+            self.unpack(2);
+        }
     }
 
     /// Undoes `BuildTuple`. `UnpackList` alone would reverse the order.
     fn unpack(&mut self, count: usize) {
         self.instructions.push(Instruction::UnpackList(count));
         match count {
-            1 => {}
             2 => self.instructions.push(Instruction::Swap),
             _ => self.instructions.extend([
                 Instruction::BuildTuple(Some(count)),
@@ -278,6 +304,10 @@ impl<'s> Patch<'s> {
         self.instructions
             .push(Instruction::ApplyFilter(PROBE, count, PROBE_SLOT));
     }
+}
+
+fn move_slot(slot: u8) -> u8 {
+    if slot < SLOTS - 1 { slot + 1 } else { NO_SLOT }
 }
 
 /// Normalizes a dotted name of a filter or a test.

@@ -9,7 +9,6 @@ fn render(document: &str, text: &str, options: Options) -> Result<String, String
         ("/s/word", "w"),
         ("/s/base64", "eAp5"),
         ("/s/json", r#""x\ny""#),
-        ("/s/ten", "10"),
     ];
     let output = render_with(text, options, &keys, &["/s/vars"]);
     output
@@ -195,7 +194,7 @@ fn in_the_syntax_of_ansible_line_breaks_pass_only_from_vars() {
         "get('/s/base64') | b64decode",
         "json(get('/s/json'))",
         "v | regex_replace('a', get('/s/json'))",
-        "'a%cb' | format(get('/s/ten') | int)",
+        "(v ~ '%s') % key",
     ] {
         let error = print(expression).expect_err(expression);
         assert!(error.contains("line break"), "{expression}: {error}");

@@ -303,7 +303,7 @@ def test_mistakes_in_a_hook_file_are_named(site):
     def stored(key, **more):
         return {"templates": [{"dest": str(site.host.file), "source-key": key} | more]}
 
-    site.write({SOURCE: "{% if get('/config/app/debug') %}{% endif %}"})
+    site.write({SOURCE: "{% if get('/config/app/debug', 'false') %}{% endif %}"})
     for settings, text, status in [
         ({"key": []}, "from 1 to 16 keys", 1),
         ({"key": ["/config", "config/app/"]}, "none is at or below another", 1),

@@ -4,7 +4,7 @@ import shlex
 import subprocess
 
 import pytest
-from fixture.fleet import Fleet
+from fixture.fleet import Fleet, request
 from fixture.hooks import COMMAND, HookHost
 from fixture.processes import TIMEOUT, wait_for
 
@@ -40,6 +40,12 @@ def write(host, status=0):
     return done.stderr
 
 
+def send_order(member, verb):
+    group = {"api": "v2", "key": "/config/app", "hook": "app"}
+    status, body = request(member.as_root(), "POST", f"/v2/rollouts/{verb}", group, {"Content-Type": "application/json"})
+    assert status == 200, body
+
+
 def stop(host):
     host.process.terminate()
     assert host.process.wait(TIMEOUT) == 0
@@ -52,7 +58,8 @@ def test_the_hook_service_runs_the_command_for_the_written_files(host, settings)
     write(host)
     assert (host.read(), host.read_journal()) == ("one", [])
 
-    host.start().wait_for("up to date", "one")
+    host.start().wait_for_count("serves", "one")
+    host.wait_for("up to date", "one")
     stop(host)
     assert host.count("serves", "one") == 1
 
@@ -145,10 +152,10 @@ def test_it_bypasses_no_turn_halt_or_pause(host, member):
     host.put("two")
     host.start().wait_for("up to date", "two")
     host.ctl("rollout", "wait", "/config/app")
-    host.ctl("rollout", "pause", "/config/app")
+    send_order(member, "pause")
     assert "the rollout is paused" in write(new, status=INCOMPLETE)
 
-    host.ctl("rollout", "unpause", "/config/app")
+    send_order(member, "unpause")
     write(new)
     assert new.read() == "two"
 

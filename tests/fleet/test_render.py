@@ -169,7 +169,7 @@ FRAGMENTS = [
     "{% for n in tree('ROOT') %}{{ n.key }}={{ n.value | tojson }};{% endfor %}",
     "{% for n in ls('ROOT') %}\n{{ n.name }}:{{ n.dir }}\n{% endfor %}",
     "{% for n in glob('ROOT/*/*') %}{{ n.base64 }} {% endfor %}",
-    "{{ exists('ROOT') }} {{ exists('ROOT/NAME') }} {{ ls('ROOT/NAME') | length }}",
+    "{{ exists('ROOT') }} {{ exists('ROOT/NAME') }} {{ glob('ROOT/NAME/*') | length }}",
     "{{ get('ROOT/NAME', 'none') | safe }}",
     "{{ host.name }} {{ host.address }} {{ env('SITE') }}",
     "{{ workers | default(1) * 2 }} {{ flag | default(true) }}",

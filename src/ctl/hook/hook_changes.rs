@@ -18,7 +18,9 @@ pub(crate) async fn render_changes(
 ) -> Result<String, Exit> {
     let hooks =
         HookDirectory::open(directory).map_err(|error| Exit::plain(1, error.to_string()))?;
-    let (mut previewer, mut text) = (Previewer::after(changes), String::new());
+
+    let mut previewer = Previewer::after(changes);
+    let mut text = String::new();
     for name in hooks.names() {
         let plan = match HookPlan::read(&hooks, name, Path::new("")) {
             Ok(HookPlan::State(plan)) if plan.has_templates() && plan.subject.api == api => plan,
@@ -28,6 +30,7 @@ pub(crate) async fn render_changes(
         if !previewer.is_affected(&plan) {
             continue;
         }
+
         let failed = |error: String| Exit::plain(1, format!("{name}: error: {error}"));
         let files = previewer.preview(&plan, &session.client, print_line).await;
         let files = files.map_err(|error| failed(error.to_string()))?;
@@ -43,6 +46,7 @@ pub(crate) async fn render_changes(
             }
         }
     }
+
     if text.is_empty() && !changes.is_empty() {
         text = format!(
             "no hook in {} renders these {} keys\n",

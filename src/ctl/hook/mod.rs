@@ -351,7 +351,11 @@ mod tests {
     fn the_help_shows_every_key_with_a_valid_value_and_the_real_default() {
         for kind in [HookKind::Events, HookKind::State] {
             let is_of = |key: &HookKey| [HookKind::Any, kind].contains(&key.of);
-            assert!(parse(&file(is_of)).is_ok(), "{kind:?}");
+            // A state hook is recursive by default, which the example of `vars` relies on.
+            let applies =
+                |key: &HookKey| is_of(key) && (kind == HookKind::Events || key.name != "recursive");
+            assert!(parse(&file(applies)).is_ok(), "{kind:?}");
+
             // Without another key of its own kind the hook would not be one by state.
             let is_needed = |key: &HookKey| matches!(key.name, "key" | "command" | "templates");
             let required = file(|key| is_of(key) && is_needed(key));

@@ -18,6 +18,7 @@ use super::digest::digest;
 use super::empty_source::wait_for_sources;
 use super::good::FileSet;
 use super::origin::Origin;
+use super::output::{NEW, to_temporary};
 use super::plan::StatePlan;
 use super::prepare::{Prepared, look_up_host, prepare};
 use super::record::{RecordFile, RenderRecord};
@@ -282,6 +283,9 @@ fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
     if rollout.halt.is_some() {
         return Some("the rollout is halted");
     }
+    if rollout.paused_at.is_some() {
+        return Some("the rollout is paused");
+    }
 
     let to_view = |state: &str| View {
         state: state.to_owned(),
@@ -337,7 +341,9 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         .filter(|dest| record.files.contains_key(*dest))
         .collect();
     if written.is_empty() {
-        record.is_command_pending && dests.all(|dest| dest.exists())
+        // The command becomes pending just before the new files are renamed.
+        let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
+        record.is_command_pending && dests.all(is_replaced)
     } else {
         written.iter().all(|dest| dest.exists())
     }

@@ -262,6 +262,9 @@ impl<'a> Review<'a> {
 
             match rendering.texts {
                 Ok(_) => {}
+                Err(error @ PrepareError::Render(SandboxError::Runaway(..))) => {
+                    return self.add(Severity::Warning, error.to_string(), &origin);
+                }
                 // The template may read keys that were not guessed.
                 Err(_) if is_guessed => return,
                 Err(error) => return self.add_failure(&error, is_exact, &origin),

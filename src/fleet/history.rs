@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::api::Api;
+use crate::fleet::rollout::ChangeOutcome;
 
 pub(crate) const HISTORY_PATH: &str = "/v2/history";
 
@@ -64,7 +65,8 @@ pub(crate) struct KeyDiff {
 }
 
 /// The difference between the store and [`WantedKeys`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct PlannedChange {
     /// The keys that differ, sorted.
     pub(crate) keys: Vec<KeyDiff>,
@@ -72,16 +74,34 @@ pub(crate) struct PlannedChange {
     pub(crate) state: String,
     /// The index or revision of the store.
     pub(crate) index: u64,
+    /// Whether one of those keys is below a prefix that was applied as secret.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_secret: bool,
+    /// The labels of the prefixes that the file has applied before and no longer has, although they still have keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) dropped_prefixes: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ApplyRequest {
     pub(crate) wanted: WantedKeys,
     /// The [`PlannedChange::state`] that the keys must still have.
     pub(crate) expect: Option<String>,
     #[serde(default)]
     pub(crate) message: String,
+    /// Whether the coordinator undoes the change if it is the sole suspect of a failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) undo_on_failure: bool,
+    /// Whether the history withholds the values below these prefixes from now on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) secret: bool,
+}
+
+impl ApplyRequest {
+    pub(crate) fn needs_version_6(&self) -> bool {
+        self.undo_on_failure || self.secret
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,6 +161,15 @@ pub(crate) struct HistoryEntry {
     pub(crate) has_values: bool,
     /// Whether keys or values are not kept, so that it cannot be undone.
     pub(crate) is_partial: bool,
+    /// Whether it has secret keys, so that its values are sent only on request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_secret: bool,
+    /// The outcome of a recent change whose keys a hook watches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) outcome: Option<ChangeOutcome>,
+    /// The ID of the change that has undone such a change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) undone_by: Option<u64>,
 }
 
 /// A selection of records.
@@ -156,6 +185,8 @@ pub(crate) struct HistoryQuery {
     pub(crate) limit: Option<usize>,
     /// Whether records have all their keys with values, instead of the first few names.
     pub(crate) values: bool,
+    /// Whether that includes the records with secret keys. Members before 0.4.0 refuse it.
+    pub(crate) secrets: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,6 +276,7 @@ impl HistoryQuery {
             ("maxIndex", number(self.max_index)),
             ("limit", self.limit.map(|limit| limit.to_string())),
             ("values", Some(self.values.to_string())),
+            ("secrets", self.secrets.then(|| true.to_string())),
         ];
         let given = (pairs.into_iter()).filter_map(|(name, value)| Some((name, value?)));
         form_urlencoded::Serializer::new(String::new())
@@ -272,6 +304,7 @@ impl HistoryQuery {
             "maxIndex" => self.max_index = Some(value.parse().ok()?),
             "limit" => self.limit = Some(value.parse().ok()?),
             "values" => self.values = value.parse().ok()?,
+            "secrets" => self.secrets = value.parse().ok()?,
             _ => return None,
         }
         Some(())

@@ -269,9 +269,14 @@ impl ApiState {
             Route::Fleet if request.method() == Method::PUT => {
                 Box::pin(v2::fleet::store(self, port, source, request)).await
             }
+            Route::Failures => {
+                let query = request.uri().query();
+                Box::pin(v2::fleet::list_failures(self, &caller, query)).await
+            }
             Route::Followers => {
                 Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
             }
+            Route::RenderingHooks => Box::pin(v2::fleet::list_rendering_hooks(self, &caller)).await,
             Route::Templates => Box::pin(v2::fleet::list_templates(self, &caller)).await,
             Route::Fleet => Box::pin(v2::fleet::view(self, &caller)).await,
             Route::Version => v2::about::version(),
@@ -411,6 +416,7 @@ impl ApiState {
                 | Route::History(_)
                 | Route::Fleet
                 | Route::Followers
+                | Route::Failures
         );
         let denied = match caller {
             Ok(caller)

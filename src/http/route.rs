@@ -13,7 +13,8 @@ use super::v2::params::{Rejection, percent_decode};
 use super::v2::records::RecordRoute;
 use crate::access::Need;
 use crate::cluster::MemberId;
-use crate::fleet::report::{FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH};
+use crate::fleet::report::inputs::RENDERING_HOOKS_PATH;
+use crate::fleet::report::{FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH};
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
 use crate::membership::enrolment::ENROLMENT_PATH;
 use crate::store::count_names;
@@ -67,8 +68,12 @@ pub(super) enum Route<'a> {
     Fleet,
     /// The keys that hooks use as templates.
     Templates,
+    /// The hooks with templates, and their inputs.
+    RenderingHooks,
     /// The followers that have not applied a change of an announcement.
     Followers,
+    /// The last failures of a host's hooks.
+    Failures,
     /// The root of the port, which leads a browser to the console.
     Root,
     /// A file of the console: what follows `/mod/dashboard`.
@@ -150,6 +155,8 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         ENROLMENT_PATH => Some(Route::Enrolment),
         FLEET_PATH => Some(Route::Fleet),
         TEMPLATES_PATH => Some(Route::Templates),
+        RENDERING_HOOKS_PATH => Some(Route::RenderingHooks),
+        FAILURES_PATH => Some(Route::Failures),
         FOLLOWERS_PATH => Some(Route::Followers),
         "/v2/txn" => Some(Route::Transaction),
         "/v2/snapshot" => Some(Route::Backup),
@@ -228,7 +235,9 @@ impl Route<'_> {
         Some(match self {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
             Self::Records(route) => return route.need(reads),
-            Self::Templates | Self::Followers => return None,
+            Self::Templates | Self::RenderingHooks | Self::Followers | Self::Failures => {
+                return None;
+            }
             Self::History(route) => return route.need(),
             Self::Fleet if reads => return None,
             Self::Version
@@ -316,7 +325,9 @@ impl Route<'_> {
             | Self::Console(_)
             | Self::ConsoleStatus
             | Self::Templates
+            | Self::RenderingHooks
             | Self::Followers
+            | Self::Failures
             | Self::Takeover
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {
                 (reads, "GET, HEAD, OPTIONS")

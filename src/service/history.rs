@@ -7,7 +7,6 @@ use tokio::sync::Semaphore;
 
 use super::{Refused, Service};
 use crate::access::Principal;
-use crate::access::ranges::Permission;
 use crate::api::Api;
 use crate::fleet::history::{
     AppliedChange, ChangeRefusal, HistoryPage, HistoryQuery, PlannedChange, WantedKeys,
@@ -56,7 +55,7 @@ impl Service {
         caller: Principal,
         wanted: WantedKeys,
     ) -> Result<PlannedChange, HistoryFailure> {
-        self.search(move |store| store.compare_prefixes(&caller, Permission::Read, &wanted))
+        self.search(move |store| store.preview_change(&caller, &wanted))
             .await
     }
 

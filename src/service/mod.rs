@@ -29,6 +29,7 @@ mod kv;
 mod last_use;
 pub(crate) mod names;
 mod observations;
+mod outcomes;
 mod output;
 pub(crate) mod passwords;
 mod reboot_lock;

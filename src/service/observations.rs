@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::followers::{Follower, list_followers};
-use super::rollout_rights::{identify_sender, may_use_key};
+use super::rollout_rights::{identify_sender, may_follow, may_use_key};
 use crate::access::Principal;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::api::Api;
 use crate::fleet::report::{
     ANNOUNCED, CUT_OFF, DEAD, DRAINED, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN, WITHDRAWN,
 };
-use crate::fleet::rollout::coordinator::{AnnouncerState, ObservedHost, ObservedService};
+use crate::fleet::rollout::coordinator::{
+    AnnouncerState, HookReports, ObservedHost, ObservedService, ReportedHook, ReportedHooks,
+};
 use crate::fleet::rollout::state::FollowerName;
-use crate::fleet::rollout::to_service_keys;
+use crate::fleet::rollout::{Group, to_service_keys};
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
@@ -52,6 +54,49 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
         failing_followers,
         store: store.clone(),
     }
+}
+
+/// Returns the state hooks in all reports. One from an unproven sender can fail a wait, but cannot cause an undo.
+pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
+    let mut observed = HookReports {
+        is_incomplete: reports.may_lack_hosts(store),
+        ..HookReports::default()
+    };
+
+    for heard in reports.list_heard() {
+        let sender = identify_sender(store, &heard);
+        let hooks = heard.report.items.hooks.iter().filter_map(|item| {
+            let progress = item.progress.clone()?;
+            let scope = &progress.scope;
+            let group = Group {
+                api: scope.api,
+                key: scope.keys.first()?.clone(),
+                hook: item.name.clone(),
+            };
+
+            let is_trusted = sender.as_ref().is_some_and(|sender| {
+                scope
+                    .keys
+                    .iter()
+                    .all(|key| may_follow(store, sender, scope.api, key))
+            });
+            Some((
+                group,
+                ReportedHook {
+                    progress,
+                    is_trusted,
+                },
+            ))
+        });
+
+        let host = ReportedHooks {
+            // After an outage of this member, a host may be silent only because nobody was listening.
+            is_silent: heard.is_silent() && reports.can_judge_silence(),
+            hooks: hooks.collect(),
+        };
+        observed.hosts.insert(heard.report.name.clone(), host);
+    }
+    observed
 }
 
 impl ObservedFleet {

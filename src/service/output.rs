@@ -1,17 +1,19 @@
 //! The output of failed steps: keeping it out of the log, and showing it to those who may read it.
 //!
 //! A hook sends its output with the step, so that it is known as soon as the halt is. Its host's report has a copy, which
-//! outlasts a restart of the members.
+//! outlasts a restart of the members. A hook without `rollout` has only that copy.
 
 use futures_util::future::join_all;
 
 use super::Service;
-use super::rollout_rights::{identify_sender, may_read_drains, to_trust};
+use super::rollout_rights::{identify_sender, may_follow, may_read_all, may_read_drains, to_trust};
 use crate::access::Principal;
-use crate::fleet::report::StepOutput;
+use crate::fleet::report::{ListedFailure, StepOutput};
 use crate::fleet::rollout::{Group, ListedHalt, Overview, Request, RolloutStep};
 use crate::membership::reports::{FailureId, Reports};
 use crate::store::Store;
+
+const JOURNAL_WITHHELD: &str = "-- without access control, the journal is shown only with `show-output: readers` --";
 
 /// Moves the output from a step into the memory of this member.
 pub(super) fn divert_output(
@@ -61,6 +63,40 @@ impl Service {
         }
         join_all(additions).await;
     }
+
+    /// Lists the last failure of each hook of a host, if the caller may read one of the hook's keys.
+    pub(crate) fn list_failures(&self, caller: &Principal, reports: &Reports, host: &str) -> Vec<ListedFailure> {
+        let store = self.applied().store.clone();
+        let is_root = may_read_drains(&store, caller);
+
+        let mut all = reports.list_heard().into_iter();
+        let Some(heard) = all.find(|heard| heard.report.name == host) else {
+            return Vec::new();
+        };
+
+        let failures = heard.report.items.hooks.iter().filter_map(|hook| {
+            let failure = hook.failure.as_ref()?;
+            let keys = &failure.keys;
+            let reads_some = keys.iter().any(|key| may_follow(&store, caller, failure.api, key));
+            let reads_all = keys.iter().all(|key| may_read_all(&store, caller, (failure.api, key), true));
+            if !is_root && !reads_some {
+                return None;
+            }
+
+            let output = to_text(&store, &failure.output);
+            let may_read_output = is_root || reads_all && failure.output.is_for_readers;
+            Some(ListedFailure {
+                hook: hook.name.clone(),
+                step: failure.step.clone(),
+                reason: failure.reason.clone(),
+                time: failure.time,
+                index: failure.index,
+                is_output_withheld: output.is_some() && !may_read_output,
+                output: if may_read_output { output } else { None },
+            })
+        });
+        failures.collect()
+    }
 }
 
 async fn add_output(
@@ -86,14 +122,31 @@ async fn add_output(
         return;
     };
 
-    if output.text.is_empty() {
+    let Some(text) = to_text(store, &output) else {
         return;
-    }
+    };
 
     if is_root || output.is_for_readers {
-        halt.output = Some(output.text);
+        halt.output = Some(text);
     } else {
         halt.is_output_withheld = true;
+    }
+}
+
+/// Returns the lines of the step followed by those of the journal, or none if there are none.
+fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
+    // Without access control every caller counts as root, so the hook must agree to publish a service's log.
+    let shows_journal = store.access().enabled || output.is_for_readers;
+    let journal = if shows_journal || output.journal.is_empty() {
+        &output.journal
+    } else {
+        JOURNAL_WITHHELD
+    };
+
+    match (output.text.as_str(), journal) {
+        ("", "") => None,
+        (only, "") | ("", only) => Some(only.to_owned()),
+        (text, journal) => Some(format!("{text}\n{journal}")),
     }
 }
 
@@ -112,7 +165,7 @@ fn find_reported(
 
     let mut hooks = heard.report.items.hooks.iter();
     let hook = hooks.find(|hook| hook.name == group.hook)?;
-    let mut output = hook.output.clone()?;
+    let mut output = hook.failure.as_ref()?.output.clone();
 
     // Any local user can send an unproven step, and leave out the hook's keys that it may not read.
     output.is_for_readers &= halt.is_proven;

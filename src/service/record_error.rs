@@ -11,7 +11,7 @@ pub(crate) enum RecordError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(
-        "overrides need cluster version 6: upgrade all members, then see etcdctl cluster-version"
+        "overrides, pauses and outcomes need cluster version 6: upgrade all members, then see etcdctl cluster-version"
     )]
     NoCoordinator,
     /// The coordinator has refused a malformed request.

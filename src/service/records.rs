@@ -9,7 +9,7 @@ use super::names::{OwnHost, fence_copies};
 use super::output::divert_output;
 pub(crate) use super::record_error::RecordError;
 use super::rollout_rights::{
-    check_gap, list_visible, may_follow, may_read_all, may_read_drains, to_trust,
+    check_gap, list_visible, may_follow, may_pause, may_read_all, may_read_drains, to_trust,
 };
 use super::{Service, unix_time};
 use crate::access::Principal;
@@ -229,6 +229,9 @@ impl Service {
                 ..view.clone()
             });
         }
+        if reads_all && let Some(group) = group {
+            news.proven = records.find_proven(group).map(|view| view.state.clone());
+        }
         response.news = Some(news);
     }
 
@@ -254,6 +257,25 @@ impl Service {
             host: host.to_owned(),
             group,
         };
+        Ok(self.coordinate(&request).await?.response)
+    }
+
+    /// Begins or ends the pause of a rollout.
+    pub(crate) async fn set_pause(
+        &self,
+        caller: &Principal,
+        group: Group,
+        is_paused: bool,
+    ) -> Result<Response, RecordError> {
+        let store = self.read_latest().await?;
+        if !may_pause(&store, caller, &group) {
+            return Err(RecordError::Denied);
+        }
+        if !store.has_coordinator() {
+            return Err(RecordError::NoCoordinator);
+        }
+
+        let request = FleetRequest::Pause { group, is_paused };
         Ok(self.coordinate(&request).await?.response)
     }
 

@@ -9,7 +9,7 @@ use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::fleet::report::Role;
 use crate::fleet::report::table::HeardReport;
-use crate::fleet::rollout::{Gap, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
+use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
 /// Lists the rollouts of which the caller may read a key, or one of `prefixes` that overlaps a key.
@@ -35,7 +35,16 @@ pub(super) fn list_visible(
         overview.drains.clear();
         overview.out.clear();
         overview.reboots.clear();
-        hide_instances(store, caller, &mut overview);
+        overview.instances.clear();
+        mask_instances(
+            store,
+            caller,
+            overview
+                .rollouts
+                .iter_mut()
+                .flat_map(list_reasons)
+                .collect(),
+        );
 
         // Only root may read the output that 0.3.0 has stored.
         for rollout in &mut overview.rollouts {
@@ -51,21 +60,27 @@ pub(super) fn list_visible(
     overview
 }
 
-/// Removes the instances, and masks their keys in all reasons unless the caller may read them. The last segment of a key can
-/// be an address, whereas the names of services and hosts are no secret to those who follow a rollout.
-fn hide_instances(store: &Store, caller: &Principal, overview: &mut Overview) {
-    let mut texts = Vec::from_iter(overview.rollouts.iter_mut().flat_map(list_reasons));
+/// Masks the keys of instances in some texts, unless the caller may read them. The last segment of a key can be an address,
+/// whereas the names of services and hosts are no secret to those who follow a rollout.
+pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
 
     // Mask long keys first, because a key may begin with another.
-    let mut instances = std::mem::take(&mut overview.instances);
-    instances.sort_by_key(|instance| std::cmp::Reverse(instance.key.len()));
+    let hosts = store
+        .records()
+        .table()
+        .into_iter()
+        .flat_map(|table| &table.state().hosts);
+    let mut instances = Vec::from_iter(
+        hosts.flat_map(|(host, record)| record.instances.keys().map(move |key| (host, key))),
+    );
+    instances.sort_by_key(|(_, key)| std::cmp::Reverse(key.len()));
 
-    for instance in instances {
-        let key = format!("/{}", instance.key.trim_start_matches('/'));
+    for (host, key) in instances {
+        let key = format!("/{key}");
         let (directory, name) = key.rsplit_once('/').unwrap_or_default();
         let is_readable = |api| may_use_key(store, caller, Permission::Read, api, &key);
-        if name == instance.host || is_readable(Api::V2) || is_readable(Api::V3) {
+        if name == host || is_readable(Api::V2) || is_readable(Api::V3) {
             continue;
         }
 
@@ -176,6 +191,21 @@ pub(super) fn may_use_key(
             .rights(caller)
             .is_ok_and(|rights| rights.permits_key(permission, key.as_bytes())),
     }
+}
+
+/// Returns whether the caller may write the first key of a rollout, or all keys below it.
+pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> bool {
+    let may_write = |key: &str| may_use_key(store, caller, Permission::Write, group.api, key);
+    let below = format!("{}/", group.key.trim_end_matches('/'));
+
+    may_write(&group.key)
+        || match group.api {
+            // Only a pattern that ends with `*` can match this text.
+            Api::V2 => may_write(&format!("{below}*")),
+            Api::V3 => store.rights(caller).is_ok_and(|rights| {
+                rights.permits(Permission::Write, &KeyRange::prefix(below.as_bytes()))
+            }),
+        }
 }
 
 /// Returns the identity whose rights a report has, or none if the report must not influence any decision.

@@ -371,6 +371,8 @@ pub(crate) struct FleetDecision {
     pub(crate) update: RecordUpdate,
     /// The record for the history, if the entry has an author.
     pub(crate) action: Option<AdminAction>,
+    /// The ID of a change that is undone together with the update. That undo must be possible.
+    pub(crate) undo: Option<u64>,
 }
 
 /// An administrative action, which is recorded if its command succeeds.

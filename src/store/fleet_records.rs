@@ -215,6 +215,14 @@ impl FleetRecords {
         }
     }
 
+    /// Returns the view that last succeeded on a whole rollout. It is known from cluster version 6 on.
+    pub(crate) fn find_proven(&self, group: &Group) -> Option<&View> {
+        match self {
+            Self::Legacy(_) => None,
+            Self::Table(table) => table.state().rollouts.get(group)?.known_good.first(),
+        }
+    }
+
     /// Evaluates the queue, which costs in proportion to the number of hosts.
     pub(crate) fn to_queue<'a>(&'a self, list_announced: ListAnnounced<'a>) -> FleetQueue<'a> {
         match self {

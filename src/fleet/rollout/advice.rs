@@ -10,6 +10,11 @@ pub(crate) fn format_resume(group: &Group) -> String {
     format_rollout_command("rollout resume", None, group)
 }
 
+/// Returns the command that ends the pause of a rollout.
+pub(crate) fn format_unpause(group: &Group) -> String {
+    format_rollout_command("rollout unpause", None, group)
+}
+
 /// Returns the command that takes a host's turn in a rollout.
 pub(crate) fn format_release(group: &Group, host: &str) -> String {
     format_rollout_command("rollout release", Some(host), group)

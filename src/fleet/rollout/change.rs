@@ -39,6 +39,11 @@ pub(crate) enum FleetRequest {
         host: String,
         group: Option<Group>,
     },
+    /// Begins or ends the pause of a rollout.
+    Pause {
+        group: Group,
+        is_paused: bool,
+    },
 }
 
 /// A change of the records. Below cluster version 6, it is written to the log as it is.

@@ -2,6 +2,7 @@
 //!
 //! - `step` and `news` have the messages between a host and the cluster, and `view` identifies a version of the keys.
 //! - `change` has the requests that change records, and `overview` has the records as the API shows them.
+//! - `progress` has what a host reports about a state hook, and `outcome` has what becomes of a change of keys.
 //! - From cluster version 6 on, `state` has the records, and the `coordinator` on the leader decides how they change.
 //! - `legacy` has the records and rules of cluster versions 4 and 5.
 //! - `instances` groups announced keys into services, and `semaphore` is the value of the reboot lock.
@@ -12,7 +13,9 @@ pub(crate) mod coordinator;
 mod instances;
 pub(crate) mod legacy;
 mod news;
+mod outcome;
 mod overview;
+pub(crate) mod progress;
 pub(crate) mod semaphore;
 pub(crate) mod state;
 mod step;
@@ -26,9 +29,14 @@ pub(crate) use news::{
     HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, RebootQueueing,
     RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnNews, TurnTerms, TurnWatch,
 };
+pub(crate) use outcome::{
+    AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,
+    ProgressQuery, Supersession, Suspect,
+};
 pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,
 };
+pub(crate) use progress::{HookProgress, KeyScope};
 pub(crate) use step::{
     Cause, Condition, DrainOrder, HostStep, Obstacle, Order, Phase, REBOOT_LOCK, Request, Response,
     RolloutStep, Verdict,

@@ -50,6 +50,8 @@ pub(crate) struct StepOutput {
     /// The digest of the keys with which the step has failed, as in `View::state`.
     pub(crate) state: String,
     pub(crate) text: String,
+    /// The last journal lines of the units in the hook's `services`.
+    pub(crate) journal: String,
     /// Whether the hook has `show-output: readers`. Otherwise only root may read the text.
     pub(crate) is_for_readers: bool,
 }
@@ -117,6 +119,12 @@ pub(crate) struct TurnNews {
     /// The terms of the hook's turn. They are none below cluster version 6, and empty without a turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
+    /// The state that last succeeded on the whole rollout, which a rollback returns to. A watch never has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) proven: Option<String>,
+    /// Whether a service has gone down since the host passed. It is none below cluster version 6, and from older agents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) has_lost_service: Option<bool>,
 }
 
 /// The facts about the fleet that a host needs during its turn.
@@ -149,6 +157,11 @@ pub(crate) struct ListedBlocker {
 }
 
 impl ListedBlocker {
+    /// The kinds that programs act on.
+    pub(crate) const NEW_LEADER: &str = "new-leader";
+    pub(crate) const PAUSED: &str = "paused";
+    pub(crate) const SET_ASIDE: &str = "set-aside";
+
     /// Returns the reason, followed by the advice if there is any.
     pub(crate) fn describe(&self) -> String {
         match self.advice() {
@@ -229,7 +242,8 @@ impl TurnNews {
     /// Returns whether a host that knows the other news has to act.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
         let signals = |news: &Self| (news.probe, news.is_drained, news.is_behind, news.place);
-        signals(self) != signals(other)
+        let losses = self.has_lost_service.zip(other.has_lost_service);
+        signals(self) != signals(other) || losses.is_some_and(|(own, other)| own != other)
     }
 }
 

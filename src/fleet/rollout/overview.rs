@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Cause, Group, ListedBlocker, Obstacle, OutCause, Phase, View};
+use super::{Cause, Group, ListedBlocker, ListedChange, Obstacle, OutCause, Phase, Suspect, View};
 
 /// The rollouts and drains of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +81,11 @@ pub(crate) struct ListedRollout {
     /// The revision of the last request for a confirmation.
     #[serde(default)]
     pub(crate) probe: u64,
+    /// The time at which an operator paused it, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) paused_at: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) last_change: Option<ListedChange>,
 }
 
 /// The failure that halts a rollout.
@@ -106,6 +111,9 @@ pub(crate) struct ListedHalt {
     /// The command that ends it, for the console.
     #[serde(default)]
     pub(crate) resume_command: String,
+    /// The possible causes of an active halt, from cluster version 6 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) suspects: Option<Vec<Suspect>>,
 }
 
 /// A host in a rollout. `index` and `state` are those that its phase is about.
@@ -203,6 +211,11 @@ impl ListedRollout {
             .map(|key| to_directory(key));
         keys.any(|key| key.starts_with(&prefix) || prefix.starts_with(&key))
     }
+}
+
+impl ListedHalt {
+    /// The step of a halt whose host lost a service after it had passed.
+    pub(crate) const OBSERVATION: &str = "observation";
 }
 
 impl ListedHost {

@@ -82,7 +82,12 @@ impl ProxyApi {
             ));
         }
         let route = route::client(&path);
-        let is_query = matches!(route, Some(route::Route::Records(RecordRoute::Query)));
+        let is_query = matches!(
+            route,
+            Some(route::Route::Records(
+                RecordRoute::Query | RecordRoute::Progress
+            ))
+        );
         let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own());
         let is_diff = route == Some(route::Route::History(HistoryRoute::Diff));
         Ok(match route {

@@ -49,6 +49,30 @@ pub(crate) async fn list_templates(api: &ApiState, caller: &Principal) -> Reply 
     ))
 }
 
+/// Returns the last failures of the hooks of the host in a query, as far as the caller may read them.
+pub(crate) async fn list_failures(
+    api: &ApiState,
+    caller: &Principal,
+    query: Option<&str>,
+) -> Reply {
+    let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
+    let Some((_, host)) = pairs.find(|(name, _)| name == "host") else {
+        return reply::invalid_message("the query needs host, the name of a host");
+    };
+
+    let reports = &api.administration.reports;
+    reports.gather().await;
+    let failures = api.service.list_failures(caller, reports, &host);
+    reply::json(report::to_json(&failures))
+}
+
+/// Returns the hooks with templates of which the caller may read a key.
+pub(crate) async fn list_rendering_hooks(api: &ApiState, caller: &Principal) -> Reply {
+    let view = api.administration.reports.gather_view().await;
+    let hooks = api.service.list_rendering_hooks(caller, &view.hosts);
+    reply::json(report::to_json(&hooks))
+}
+
 /// Stores the report in a request.
 pub(crate) async fn store(
     api: &ApiState,

@@ -40,6 +40,10 @@ pub(crate) enum RecordRoute<'a> {
     Resume,
     Release,
     Query,
+    /// The hooks and the outcome of a change.
+    Progress,
+    Pause,
+    Unpause,
     /// All that the host with this name holds up.
     ReleaseHost(&'a str),
     /// The waits of the host with this name.
@@ -83,6 +87,9 @@ impl<'a> RecordRoute<'a> {
             ["rollouts", "release"] => Self::Release,
             ["hosts", name, "drain"] => Self::Drain(name),
             ["rollouts", "query"] => Self::Query,
+            ["rollouts", "progress"] => Self::Progress,
+            ["rollouts", "pause"] => Self::Pause,
+            ["rollouts", "unpause"] => Self::Unpause,
             ["hosts", name, "release"] => Self::ReleaseHost(name),
             ["hosts", name, "override"] => Self::Override(name),
             ["self"] => Self::Own,
@@ -111,7 +118,13 @@ impl<'a> RecordRoute<'a> {
             | Self::ReleaseHost(_)
             | Self::Override(_)
             | Self::Drain(_) => Some(Need::ChangeCluster),
-            Self::List | Self::Query | Self::OwnStep | Self::OwnDrain => None,
+            Self::List
+            | Self::Query
+            | Self::Progress
+            | Self::Pause
+            | Self::Unpause
+            | Self::OwnStep
+            | Self::OwnDrain => None,
         }
     }
 
@@ -124,6 +137,9 @@ impl<'a> RecordRoute<'a> {
             | Self::ReleaseHost(_)
             | Self::Override(_)
             | Self::Query
+            | Self::Progress
+            | Self::Pause
+            | Self::Unpause
             | Self::OwnStep => (method == Method::POST, "POST, OPTIONS"),
             Self::Drain(_) => (
                 matches!(*method, Method::GET | Method::PUT),
@@ -168,6 +184,7 @@ async fn respond(
     let response = match route {
         RecordRoute::List => {
             let mut overview = service.list_records(caller).await?;
+            service.add_suspects(reports, &mut overview);
             service.add_outputs(caller, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
         }
@@ -175,8 +192,20 @@ async fn respond(
             let mut overview = service
                 .query_records(caller, &parse(request).await?)
                 .await?;
+            service.add_suspects(reports, &mut overview);
             service.add_outputs(caller, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
+        }
+        RecordRoute::Progress => {
+            let progress = service
+                .read_progress(caller, reports, &parse(request).await?)
+                .await?;
+            return Ok(reply::json(encode(&progress)));
+        }
+        RecordRoute::Pause | RecordRoute::Unpause => {
+            service
+                .set_pause(caller, parse(request).await?, route == RecordRoute::Pause)
+                .await?
         }
         RecordRoute::ReleaseHost(host) => {
             let released = service.release_host(host).await?;

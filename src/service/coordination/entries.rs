@@ -37,9 +37,13 @@ pub(super) fn to_entries(
             required_announcements: required_announcements.clone(),
             update,
             action: None,
+            undo: None,
         })
         .collect();
 
+    if let Some(last) = entries.last_mut() {
+        last.undo = decision.undo;
+    }
     if let (Some(last), Some(request)) = (entries.last_mut(), request)
         && decision.response.verdict == Verdict::Accepted
     {
@@ -81,10 +85,11 @@ fn split(
         .collect()
 }
 
-/// Lists the names of the records of the fleet, of its rollouts, and of the host that a request is about.
+/// Lists the names of the records of the fleet, of its changes and rollouts, and of the host that a request is about.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));
+    names.extend(state.changes.keys().copied().map(RecordName::Change));
     for group in state.rollouts.keys() {
         names.push(RecordName::Rollout(group.clone()));
         names.extend(host.map(|host| RecordName::Participant(group.clone(), host.clone())));
@@ -95,6 +100,7 @@ fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<
 fn find_host(request: &FleetRequest) -> Option<&String> {
     match request {
         FleetRequest::ForcedDrain { host, .. } | FleetRequest::Override { host, .. } => Some(host),
+        FleetRequest::Pause { .. } => None,
         FleetRequest::Change(change) => match &**change {
             Change::Step { host, .. }
             | Change::Release { host, .. }

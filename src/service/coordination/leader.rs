@@ -19,7 +19,7 @@ use crate::fleet::rollout::{self, Change, FleetRequest, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
 use crate::membership::coordinator_access::FleetReply;
 use crate::membership::reports::Reports;
-use crate::service::observations::observe_fleet;
+use crate::service::observations::{observe_fleet, observe_hooks};
 use crate::service::reboot_lock::holds_reboot_lock;
 use crate::service::unix_time;
 use crate::store::codec::{encode_authored, encode_decision};
@@ -88,7 +88,8 @@ impl LeaderCoordinator {
             // Tick early for a changed report, because the next host may be waiting for it.
             let has_new_report = timeout(BUSY_TICK_INTERVAL, changes.changed()).await.is_ok();
             let term = self.find_own_term();
-            let is_busy = self.is_busy.load(Ordering::Relaxed);
+            let is_busy = self.is_busy.load(Ordering::Relaxed)
+                || term.is_some() && self.has_new_change() && self.has_fleet();
             let is_due = is_busy || has_new_report || last_tick.elapsed() >= IDLE_TICK_INTERVAL;
             if term.is_none() || !is_due {
                 continue;
@@ -213,6 +214,8 @@ impl LeaderCoordinator {
             list_announcements: &|directory| store.list_announcements(directory),
             find_failing_follower: &|key| fleet.find_failing_follower(key),
             holds_reboot_lock: &|host| holds_reboot_lock(store, host),
+            history: store,
+            hook_reports: &observe_hooks(store, &self.reports),
         };
         coordinator.decide(state, &observed, request)
     }
@@ -235,11 +238,18 @@ impl LeaderCoordinator {
     fn has_fleet(&self) -> bool {
         let has_records = self.handle.applied().store.records().is_used();
         has_records
-            || self
-                .reports
-                .list_heard()
-                .into_iter()
-                .any(|heard| !heard.report.items.services.is_empty())
+            || self.reports.list_heard().into_iter().any(|heard| {
+                let items = &heard.report.items;
+                let has_state_hook = items.hooks.iter().any(|hook| hook.progress.is_some());
+                !items.services.is_empty() || has_state_hook && self.has_new_change()
+            })
+    }
+
+    /// Returns whether the history has a change of keys that no decision has seen.
+    fn has_new_change(&self) -> bool {
+        let applied = self.handle.applied();
+        let table = applied.store.records().table();
+        table.is_some_and(|table| applied.store.last_key_change_id() > table.state().last_change)
     }
 
     /// Returns the current term if this member leads a cluster that has a coordinator.

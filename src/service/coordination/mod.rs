@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use self::leader::LeaderCoordinator;
 use super::record_error::RecordError;
 use super::{Refused, Service};
-use crate::fleet::rollout::{FleetRequest, Response};
+use crate::fleet::rollout::{FleetRequest, ListedBlocker, Response};
 use crate::membership::Administration;
 use crate::membership::coordinator_access::FleetReply;
 
@@ -81,7 +81,7 @@ impl Service {
 
         // The records do not show this wait, so the host's watch will tell it to ask again at once. Pace that loop.
         let blocker = committed.response.blocker.as_ref();
-        if blocker.is_some_and(|blocker| blocker.kind == "new-leader") {
+        if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;
         }
         Ok(committed)

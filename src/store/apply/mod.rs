@@ -176,7 +176,10 @@ impl Store {
             } => {
                 let is_new = self.begin_entry(*stamp, *id);
                 is_new
-                    .then(|| self.apply_decision(decision, term).map(Outcome::from))
+                    .then(|| {
+                        self.apply_decision(decision, term, events)
+                            .map(Outcome::from)
+                    })
                     .transpose()
             }
             LogEntry::ClientUrls {

@@ -1,5 +1,7 @@
 //! Rollouts and drains; their rules are in `rollout`.
 
+use std::sync::Arc;
+
 use crate::access::ranges::KeyRange;
 use crate::cluster::ClusterVersion;
 use crate::fleet::rollout::coordinator::{Announcement, Queue};
@@ -115,19 +117,27 @@ impl Store {
         })
     }
 
-    /// Stores a decision from an entry of the term `term`, if its conditions hold. The index stays.
+    /// Stores a decision from an entry of the term `term`, if its conditions hold. Only an undo moves the index.
     pub(super) fn apply_decision(
         &mut self,
         decision: &FleetDecision,
         term: u64,
+        events: &mut Vec<Arc<Event>>,
     ) -> Result<Event, Error> {
         let has_announcements = decision
             .required_announcements
             .iter()
             .all(|key| self.is_announced(key));
+        let is_current = decision.term == term
+            && self.has_coordinator()
+            && decision.update.revision == self.records.revision();
 
-        if decision.term == term
+        // Undo only after all other conditions have held, because the entry must have both effects or none.
+        if is_current
             && has_announcements
+            && decision
+                .undo
+                .is_none_or(|id| self.undo_automatically(id, events))
             && let FleetRecords::Table(table) = &mut self.records
             && table.apply(&decision.update)
         {

@@ -71,6 +71,14 @@ impl Store {
                 };
                 Some(AdminAction::new("rollout override", &subject))
             }
+            FleetRequest::Pause { group, is_paused } => {
+                let action = if *is_paused {
+                    "rollout pause"
+                } else {
+                    "rollout unpause"
+                };
+                Some(AdminAction::new(action, &name_rollout(group)).into_routine())
+            }
         }
     }
 

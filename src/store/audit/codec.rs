@@ -18,6 +18,10 @@ use crate::store::mvcc::codec::{caller, put_caller};
 pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 
+/// The numbers of the two forms of an apply. The second one exists from cluster version 6 on.
+const APPLY: u8 = 1;
+const APPLY_WITH_OPTIONS: u8 = 5;
+
 /// Puts an author before the body of a command, unless that has one.
 pub(crate) fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(16 + author.by.len() + author.claim.len() + body.len());
@@ -46,7 +50,12 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     match &command.order {
         HistoryOrder::Apply(request) => {
             let wanted = &request.wanted;
-            out.extend([1, wanted.api as u8]);
+            let order = if request.needs_version_6() {
+                APPLY_WITH_OPTIONS
+            } else {
+                APPLY
+            };
+            out.extend([order, wanted.api as u8]);
             put_texts(out, &wanted.prefixes);
             put_length(out, wanted.keys.len());
             for (key, value) in &wanted.keys {
@@ -56,6 +65,9 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
             put_bytes(out, wanted.file.as_bytes());
             put_option(out, request.expect.as_ref().map(String::as_bytes));
             put_bytes(out, request.message.as_bytes());
+            if order == APPLY_WITH_OPTIONS {
+                out.extend([request.undo_on_failure, request.secret].map(u8::from));
+            }
         }
         HistoryOrder::Undo(request) => {
             out.extend([2, u8::from(request.force)]);
@@ -76,7 +88,7 @@ pub(in crate::store) fn decode_history_command(
     reader.byte()?;
     let (token, caller) = (read_token(reader)?, caller(reader)?);
     let order = match reader.byte()? {
-        1 => HistoryOrder::Apply(ApplyRequest {
+        order @ (APPLY | APPLY_WITH_OPTIONS) => HistoryOrder::Apply(ApplyRequest {
             wanted: WantedKeys {
                 api: read_api(reader)?,
                 prefixes: read_list(reader, read_text)?,
@@ -87,6 +99,8 @@ pub(in crate::store) fn decode_history_command(
             },
             expect: reader.flag()?.then(|| read_text(reader)).transpose()?,
             message: read_text(reader)?,
+            undo_on_failure: order == APPLY_WITH_OPTIONS && reader.flag()?,
+            secret: order == APPLY_WITH_OPTIONS && reader.flag()?,
         }),
         2 => HistoryOrder::Undo(UndoRequest {
             force: reader.flag()?,
@@ -131,6 +145,14 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
         put_option(out, diff.after.as_deref());
         out.extend([diff.was_temporary, diff.is_temporary].map(u8::from));
     }
+
+    if let Some(since) = record.since {
+        put_number(out, since);
+        out.push(record.undo_as.is_some().into());
+        if let Some(caller) = &record.undo_as {
+            put_caller(out, caller);
+        }
+    }
     encoded.into_boxed_slice().into()
 }
 
@@ -140,7 +162,7 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
     let reader = &mut whole;
     reader.byte()?;
     let class = RecordClass::ALL.get(usize::from(reader.byte()?)).copied();
-    let record = AuditRecord {
+    let mut record = AuditRecord {
         class: class.ok_or(Malformed("an unknown class of a change"))?,
         id: reader.number()?,
         author: read_author(reader)?,
@@ -163,7 +185,14 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
                 other_file: None,
             })
         })?,
+        since: None,
+        undo_as: None,
     };
+
+    if reader.left() > 0 {
+        record.since = Some(reader.number()?);
+        record.undo_as = reader.flag()?.then(|| caller(reader)).transpose()?;
+    }
     whole.end()?;
     Ok(record)
 }

@@ -82,6 +82,14 @@ impl AuditLog {
             };
             self.keep_result(token, result);
         }
+
+        if reader.left() > 0 {
+            for api in [Api::V2, Api::V3] {
+                for _ in 0..reader.length()? {
+                    self.prefixes_mut(api).secret.insert(reader.text()?);
+                }
+            }
+        }
         fields.end()
     }
 }
@@ -110,6 +118,21 @@ fn encode_head(log: &AuditLog) -> Bytes {
         put_number(out, result.index);
         for count in [result.added, result.changed, result.removed] {
             put_length(out, count);
+        }
+    }
+
+    // Write this part only if it has content, which it never has below cluster version 6.
+    if log
+        .head
+        .prefixes
+        .iter()
+        .any(|known| !known.secret.is_empty())
+    {
+        for known in &log.head.prefixes {
+            put_length(out, known.secret.iter().len());
+            for prefix in known.secret.iter() {
+                put_bytes(out, prefix.as_bytes());
+            }
         }
     }
     encoded.into()

@@ -44,6 +44,8 @@ pub(super) struct PrefixOwner {
 pub(super) struct KnownPrefixes {
     pub(super) tracked: PrefixSet,
     pub(super) owners: BTreeMap<String, PrefixOwner>,
+    /// The prefixes that a file with `secret: true` has applied.
+    pub(super) secret: PrefixSet,
 }
 
 /// The state that only a [`HistoryCommand`](super::HistoryCommand) changes.
@@ -68,6 +70,12 @@ impl AuditLog {
     #[inline]
     pub(super) fn tracked(&self, api: Api) -> &PrefixSet {
         &self.head.prefixes[api as usize].tracked
+    }
+
+    /// Returns whether one of these keys is below a secret prefix.
+    pub(super) fn has_secret(&self, api: Api, keys: &[KeyDiff]) -> bool {
+        let secret = &self.head.prefixes[api as usize].secret;
+        keys.iter().any(|diff| secret.find(&diff.key).is_some())
     }
 
     pub(super) fn prefixes_mut(&mut self, api: Api) -> &mut KnownPrefixes {
@@ -114,6 +122,7 @@ impl AuditLog {
     pub(super) fn untrack(&mut self, api: Api, prefix: &str) {
         let known = self.prefixes_mut(api);
         known.tracked.remove_within(prefix);
+        known.secret.remove_within(prefix);
         known.remove_owners(prefix);
         let class = RecordClass::Keys;
         let queue = std::mem::take(&mut Arc::make_mut(&mut self.queues)[class as usize]);
@@ -190,6 +199,11 @@ impl Store {
         self.audit.last_id += 1;
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
+        if !self.has_coordinator() {
+            // Keep the bytes that members of 0.3.0 write.
+            record.since = None;
+        }
+
         let encoded = codec::encode_record(&record);
         self.audit.push(record.class, record.id, encoded);
         record.id

@@ -4,9 +4,11 @@
 //! - `record`, `log`: the bounded records. `prefixes`: the tracked prefixes. `keys`: one view of both keyspaces.
 //! - `writes`, `administration`: the records of other commands.
 //! - `command`: an apply or an undo. `plan`: the difference that it makes. `order`: carrying it out.
+//! - `preview`: that difference as users see it. `changes`: the records as the coordinator reads them, and its undo.
 //! - `query`: the records as a reader may see them. `codec`, `image`: the encodings.
 
 mod administration;
+mod changes;
 pub(super) mod codec;
 mod command;
 mod image;
@@ -15,6 +17,7 @@ mod log;
 mod order;
 mod plan;
 mod prefixes;
+mod preview;
 mod query;
 mod record;
 #[cfg(test)]

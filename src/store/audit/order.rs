@@ -66,17 +66,21 @@ impl Store {
         };
         let api = record.api;
         let describe = |verb, prefix: &str| AdminAction::new(verb, &api.label(to_shown(prefix)));
-        match api {
-            Api::V2 => self.change_tree(&record, events),
-            Api::V3 => self.change_keyspace(&record.keys),
-        }
+        self.write_keys(&mut record, events);
+
         let mut result = count_keys(&record.keys);
         result.index = self.position_in(api);
         match &command.order {
-            HistoryOrder::Apply(_) => {
+            HistoryOrder::Apply(request) => {
                 let (file, index) = (record.file.clone(), result.index);
                 let known = self.audit.prefixes_mut(api);
                 known.set_owner(&record.prefixes, &PrefixOwner { file, index });
+                if request.secret {
+                    for prefix in &record.prefixes {
+                        known.secret.insert(prefix);
+                    }
+                }
+
                 let mut added = record.prefixes.clone();
                 added.retain(|prefix| known.tracked.insert(prefix));
                 if !added.is_empty() {
@@ -100,6 +104,15 @@ impl Store {
             result.id = Some(self.append_record(record));
         }
         self.audit.keep_result(command.token, result);
+    }
+
+    /// Writes the keys of a planned change, and notes the index before that in its record.
+    pub(super) fn write_keys(&mut self, record: &mut AuditRecord, events: &mut Vec<Arc<Event>>) {
+        record.since = Some(self.position_in(record.api));
+        match record.api {
+            Api::V2 => self.change_tree(record, events),
+            Api::V3 => self.change_keyspace(&record.keys),
+        }
     }
 
     /// Returns the record of the keys that a command changes.
@@ -140,6 +153,12 @@ impl Store {
         caller: &Principal,
         request: &ApplyRequest,
     ) -> Result<AuditRecord, ChangeRefusal> {
+        if request.needs_version_6() && !self.has_coordinator() {
+            return Err(ChangeRefusal::Invalid(String::from(
+                "secret keys and an undo by the cluster need cluster version 6: upgrade all members, then run etcdctl cluster-version raise",
+            )));
+        }
+
         let wanted = &request.wanted;
         let planned = self.compare_prefixes(caller, Permission::ReadWrite, wanted)?;
         if (request.expect.as_ref()).is_some_and(|state| *state != planned.state) {
@@ -153,6 +172,7 @@ impl Store {
             api: wanted.api,
             prefixes: wanted.prefixes.clone(),
             keys: planned.keys,
+            undo_as: request.undo_on_failure.then(|| caller.clone()),
             ..AuditRecord::default()
         })
     }
@@ -199,7 +219,7 @@ impl Store {
     }
 
     /// Fails if an alarm stops a change. As for other writes, the quota lets v2 keys change while they do not grow.
-    fn check_space_for(&self, record: &AuditRecord) -> Result<(), ChangeRefusal> {
+    pub(super) fn check_space_for(&self, record: &AuditRecord) -> Result<(), ChangeRefusal> {
         let (mut before, mut after) = (0, 0);
         for diff in &record.keys {
             let size = |value: &ByteString| diff.key.len() + value.len();

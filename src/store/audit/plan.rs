@@ -93,6 +93,7 @@ impl Store {
             keys,
             state: format!("{state:016x}"),
             index: self.position_in(api),
+            ..PlannedChange::default()
         })
     }
 

@@ -66,7 +66,7 @@ impl Store {
             });
         let selected = visible.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT));
         let changes = selected
-            .map(|record| to_entry(record, query.values))
+            .map(|record| self.describe_record(record, query))
             .collect();
 
         let mut tracked = Vec::new();
@@ -89,6 +89,30 @@ impl Store {
             tracked,
             caller: String::new(),
         }
+    }
+
+    /// Converts a record, adds its outcome, and withholds the values of secret keys.
+    fn describe_record(&self, record: AuditRecord, query: &HistoryQuery) -> HistoryEntry {
+        let is_secret = self.audit.has_secret(record.api, &record.keys);
+        let decided = self
+            .records
+            .table()
+            .and_then(|table| table.state().changes.get(&record.id));
+        let mut entry = HistoryEntry {
+            is_secret,
+            outcome: decided.map(|change| change.outcome.clone()),
+            undone_by: decided.and_then(|change| change.undone_by),
+            ..to_entry(record, query.values)
+        };
+
+        if is_secret && !query.secrets {
+            entry.has_values = false;
+            for diff in &mut entry.keys {
+                diff.before = None;
+                diff.after = None;
+            }
+        }
+        entry
     }
 
     /// Returns the records with a higher ID than `after`, the oldest first.
@@ -142,6 +166,7 @@ fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
         has_values: record.keys.iter().any(has_values),
         keys: record.keys,
         is_partial,
+        ..HistoryEntry::default()
     }
 }
 

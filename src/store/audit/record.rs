@@ -1,6 +1,6 @@
 //! One record of the audit log.
 
-use crate::access::Author;
+use crate::access::{Author, Principal};
 use crate::api::Api;
 use crate::fleet::history::KeyDiff;
 
@@ -36,6 +36,10 @@ pub(super) struct AuditRecord {
     /// Whether keys are missing, because of [`RECORD_BYTES_MAX`].
     pub(super) is_truncated: bool,
     pub(super) keys: Vec<KeyDiff>,
+    /// The index or revision before a change of keys. It is stored from cluster version 6 on.
+    pub(super) since: Option<u64>,
+    /// The caller with whose rights the change is undone if it fails.
+    pub(super) undo_as: Option<Principal>,
 }
 
 impl RecordClass {
@@ -50,6 +54,10 @@ impl RecordClass {
 }
 
 impl AuditRecord {
+    pub(super) fn is_apply(&self) -> bool {
+        self.action == "apply"
+    }
+
     /// Returns whether keys or values are missing.
     pub(super) fn is_partial(&self) -> bool {
         self.is_truncated || !self.keys.iter().all(has_values)

@@ -116,6 +116,7 @@ impl Site {
             wanted,
             expect,
             message,
+            ..ApplyRequest::default()
         }))
     }
 

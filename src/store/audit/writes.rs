@@ -101,6 +101,7 @@ impl Store {
             command.path().is_some() && !own.as_ref().is_some_and(|it| it.is_directory());
         let earlier = (!is_single).then(|| self.tree.nodes().clone());
         let first = events.len();
+        let since = self.index;
         let outcome = self.apply_command(command, events)?;
         if own
             .as_ref()
@@ -112,7 +113,7 @@ impl Store {
                 .is_some_and(|it| it.deadline.is_some())
         {
             let record = self.describe_directory_ttl(directory);
-            self.append_write(record, author, entry.id);
+            self.append_write(record, since, author, entry.id);
             return Ok(outcome);
         }
 
@@ -136,7 +137,7 @@ impl Store {
         let action = if is_expiry { "expire" } else { "write" };
         let record = collect_record(Api::V2, action, &mut diffs);
         drop(diffs);
-        self.append_write(record, author, entry.id);
+        self.append_write(record, since, author, entry.id);
         Ok(outcome)
     }
 
@@ -184,19 +185,24 @@ impl Store {
         });
         let record = collect_record(Api::V3, "write", &mut diffs);
         drop(diffs);
-        self.append_write(record, author, id);
+        self.append_write(record, earlier.unsigned_abs(), author, id);
         Ok(reply)
     }
 
     fn append_write(
         &mut self,
         record: AuditRecord,
+        since: u64,
         author: Option<&Author>,
         id: Option<CommandId>,
     ) {
         if !record.keys.is_empty() {
             let author = self.resolve_author(author, id);
-            self.append_record(AuditRecord { author, ..record });
+            self.append_record(AuditRecord {
+                author,
+                since: Some(since),
+                ..record
+            });
         }
     }
 }

@@ -26,6 +26,9 @@ pub(crate) fn encode_decision(decision: &FleetDecision) -> Bytes {
     }
 
     put_optional(out, decision.action.as_ref(), put_action);
+    if let Some(id) = decision.undo {
+        put_number(out, id);
+    }
     body.into()
 }
 
@@ -42,6 +45,7 @@ pub(super) fn decode_decision(fields: &[u8]) -> Result<FleetDecision, Malformed>
     }
 
     let action = optional(&mut reader, read_action)?;
+    let undo = (reader.left() > 0).then(|| reader.number()).transpose()?;
     reader.end()?;
     Ok(FleetDecision {
         term,
@@ -51,6 +55,7 @@ pub(super) fn decode_decision(fields: &[u8]) -> Result<FleetDecision, Malformed>
             documents,
         },
         action,
+        undo,
     })
 }
 

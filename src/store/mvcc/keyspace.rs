@@ -237,6 +237,31 @@ impl Keyspace {
             .rfind(|revision| *revision <= limit)
     }
 
+    /// Lists the keys without a lease that begin with `start`, and were put or deleted after a revision.
+    pub(in crate::store) fn list_unleased_changes(
+        &self,
+        start: &[u8],
+        after: Revision,
+    ) -> Vec<Bytes> {
+        let range = KeyRange::prefix(start);
+        let put = self
+            .list_current(&range)
+            .filter(|version| version.mod_revision > after && version.lease == 0);
+
+        let deleted = within(&self.versions.past, &range).filter_map(|(key, versions)| {
+            let mut newest_first = versions.iter().rev();
+            let last = newest_first.next()?;
+            let was_leased = newest_first
+                .next()
+                .is_some_and(|version| version.lease != 0);
+            (last.is_tombstone() && last.mod_revision > after && !was_leased).then_some(key)
+        });
+        put.map(|version| &version.key)
+            .chain(deleted)
+            .cloned()
+            .collect()
+    }
+
     /// Returns the versions that a revision has written.
     pub(in crate::store) fn list_changes_at(&self, revision: Revision) -> &[Arc<KeyValue>] {
         self.changes.get(&revision).map_or(&[], Arc::as_ref)

@@ -28,6 +28,7 @@ fn decision(revision: u64, required: &[&str]) -> FleetDecision {
             ],
         },
         action: None,
+        undo: None,
     }
 }
 

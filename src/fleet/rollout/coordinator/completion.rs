@@ -118,7 +118,7 @@ fn finish_rollout(
 }
 
 /// Returns whether the rollout is incomplete without a host.
-fn is_expected(state: &FleetState, host: &str, participant: &Participant) -> bool {
+pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let is_left_out =
         state.has_drain(host, Cause::Operator) || participant.priority == Priority::Released;
     let is_dead =

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::fleet::rollout::state::{
     Availability, Halt, HaltKind, HookSettings, Participant, Priority, Rollout, Watch,
 };
-use crate::fleet::rollout::{Obstacle, Phase, View};
+use crate::fleet::rollout::{ListedHalt, Obstacle, Phase, View};
 
 impl Rollout {
     /// Returns the halt that keeps a client from a view. Clients take no part in the rollout, and have no exemptions.
@@ -141,7 +141,7 @@ impl Rollout {
     pub(super) fn describe_loss(&self, host: &str, view: &View, key: &str, time: u64) -> Halt {
         let reason = format!("/{key} went down after the host had passed");
         Halt {
-            step: String::from("observation"),
+            step: String::from(ListedHalt::OBSERVATION),
             ..self.describe_halt(host, view, &reason, time)
         }
     }

@@ -12,7 +12,7 @@ use crate::fleet::rollout::overview::{
 use crate::fleet::rollout::state::{
     FleetState, Halt, Health, Participant, ParticipantState, Redundancy, Rollout, Watch,
 };
-use crate::fleet::rollout::{Cause, Group};
+use crate::fleet::rollout::{Cause, Group, ListedChange};
 
 impl FleetState {
     /// Lists the records of one host.
@@ -137,6 +137,11 @@ impl Queue<'_> {
             .halts()
             .next()
             .filter(|halt| halt.fixed_at.is_some());
+        let last_change = self
+            .state
+            .changes
+            .iter()
+            .rfind(|(_, record)| record.covers(group));
 
         ListedRollout {
             group: group.clone(),
@@ -154,6 +159,12 @@ impl Queue<'_> {
                 .cloned()
                 .collect(),
             probe: rollout.probe,
+            paused_at: rollout.pause.map(|pause| pause.time),
+            last_change: last_change.map(|(&id, record)| ListedChange {
+                id,
+                outcome: record.outcome.clone(),
+                undoes: record.undoes,
+            }),
         }
     }
 
@@ -200,7 +211,7 @@ impl Queue<'_> {
     }
 }
 
-fn find_service_fault(
+pub(super) fn find_service_fault(
     state: &FleetState,
     host: &str,
     participant: &Participant,
@@ -250,5 +261,6 @@ fn list_halt(group: &Group, halt: &Halt) -> ListedHalt {
         is_of_file: halt.is_of_file,
         resume_command: format_resume(group),
         is_output_withheld: false,
+        suspects: None,
     }
 }

@@ -3,21 +3,25 @@
 //! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three stages:
 //!
 //! 1. It records what the hosts observe: the `health` of each instance, the `redundancy` of each service, and the services
-//!    of updated hosts (`watch`).
+//!    of updated hosts (`watch`). It also notes the new changes in the `history` of the keys.
 //! 2. It carries out the request: one of a hook's `steps`, which may lead to `failures` and `halts`; one of the `drains`;
-//!    or a command of an `operator`.
-//! 3. It ends the rollouts and absences that are complete (`completion`).
+//!    or a command of an `operator`, such as one of the `pauses`.
+//! 3. It ends the rollouts and absences that are complete (`completion`), and decides the outcomes of `changes`.
 //!
 //! The `queue` then follows from the records and the announcements alone, so every member can tell a host why it waits.
 
+mod changes;
 mod completion;
 mod drains;
 mod failures;
 mod halts;
 mod health;
+mod history;
+mod hook_reports;
 mod listing;
 mod observations;
 mod operator;
+mod pauses;
 mod queue;
 mod redundancy;
 pub(crate) mod rules;
@@ -27,10 +31,13 @@ mod watch;
 
 use std::time::Duration;
 
+pub(crate) use self::changes::{FleetHooks, list_halt_suspects};
+pub(crate) use self::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
+pub(crate) use self::hook_reports::{HookReports, ReportedHook, ReportedHooks};
+use self::observations::Evidence;
 pub(crate) use self::observations::{
-    Announcement, AnnouncerState, Observations, ObservedHost, ObservedService,
+    Announcement, AnnouncerState, Observations, ObservedHost, ObservedService, SILENCE,
 };
-use self::observations::{Evidence, SILENCE};
 use self::queue::Answer;
 pub(crate) use self::queue::Queue;
 use self::steps::Step;
@@ -61,6 +68,8 @@ pub(crate) struct Decision {
     pub(crate) state: Option<FleetState>,
     /// The keys that must still be announced when `state` is committed, because they take over another instance's traffic.
     pub(crate) required_announcements: Vec<String>,
+    /// The ID of a failed change that must be undone in the entry that commits `state`.
+    pub(crate) undo: Option<u64>,
 }
 
 impl Coordinator {
@@ -79,6 +88,7 @@ impl Coordinator {
         let evidence = Evidence::new(observed, self.has_fresh_reports);
         let mut state = before.clone();
 
+        changes::take_new_changes(&mut state, observed);
         if let Some(FleetRequest::Change(change)) = request {
             health::learn_from_request(&mut state, &evidence, change);
         }
@@ -96,6 +106,7 @@ impl Coordinator {
         if self.has_fresh_reports {
             completion::observe(&mut state, &evidence, &mut self.timers);
         }
+        let undo = changes::observe(&mut state, &evidence, &mut self.timers);
         self.timers.stop_unused();
 
         let has_changed = state != *before;
@@ -109,6 +120,7 @@ impl Coordinator {
             },
             state: has_changed.then_some(state),
             required_announcements: answer.substitutes,
+            undo,
         })
     }
 
@@ -123,7 +135,8 @@ impl Coordinator {
                 .participants
                 .values()
                 .any(|participant| participant.wanted().is_some());
-            is_rolling || has_waiter && rollout.active_halt().is_none()
+            let is_held_up = rollout.active_halt().is_some() || rollout.pause.is_some();
+            (is_rolling || has_waiter) && !is_held_up
         });
 
         let has_changing_host = state.hosts.values().any(|host| {
@@ -193,6 +206,10 @@ fn carry_out(
         }
         FleetRequest::Override { host, group } => {
             operator::override_wait(state, evidence, host, group.as_ref())
+        }
+        FleetRequest::Pause { group, is_paused } => {
+            pauses::set_pause(state, group, *is_paused, evidence.observed.unix_time)?;
+            Ok(Answer::accepted())
         }
     }
 }

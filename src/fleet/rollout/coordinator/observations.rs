@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::history::ChangeHistory;
+use super::hook_reports::HookReports;
 use crate::fleet::rollout::state::FollowerName;
 
 /// The time without a report after which a host is silent.
-pub(super) const SILENCE: Duration = Duration::from_secs(10);
+pub(crate) const SILENCE: Duration = Duration::from_secs(10);
 
 /// The fleet as the leader sees it at one moment. All keys are in the form of `to_service_keys`.
 pub(crate) struct Observations<'a> {
@@ -24,6 +26,8 @@ pub(crate) struct Observations<'a> {
     pub(crate) find_failing_follower: &'a dyn Fn(&str) -> Option<FollowerName>,
     /// A function that returns whether a host holds the reboot lock.
     pub(crate) holds_reboot_lock: &'a dyn Fn(&str) -> bool,
+    pub(crate) history: &'a dyn ChangeHistory,
+    pub(crate) hook_reports: &'a HookReports,
 }
 
 /// A key with a TTL or a lease.

@@ -260,13 +260,13 @@ fn enqueue(
     }
     participant.request = Some(request);
 
-    // A resumed host cannot catch up during a halt or while it is set aside, so do not keep other hosts waiting for that.
+    // A resumed host cannot catch up during a halt or a pause, or while it is set aside, so keep no other host waiting.
     let is_halted = condition != Condition::Unfinished
         && rollout
             .find_prohibition(step.host, &participant, availability)
             .is_some();
     if participant.priority == Priority::CatchingUp
-        && (is_halted || participant.set_aside().is_some())
+        && (is_halted || rollout.is_paused_for(&participant) || participant.set_aside().is_some())
     {
         participant.stop_going_first();
     }

@@ -32,6 +32,8 @@ pub(super) enum Timer {
     Quiet(Group),
     /// The drain of a host has ended, and its services are not back.
     Returning(String),
+    /// No hook is pending for the change with this ID.
+    Finished(u64),
 }
 
 /// The running timers. A timer starts when it is first read, and stops after a decision that does not read it.

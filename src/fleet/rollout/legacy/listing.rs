@@ -103,6 +103,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
             is_of_file: detail.is_some_and(|one| one.is_of_file),
             resume_command: format_resume(group),
             is_output_withheld: false,
+            suspects: None,
         })
     };
     let hosts = rollout.hosts.iter().map(|(name, host)| ListedHost {
@@ -137,6 +138,8 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
         hosts: hosts.collect(),
         keys: [&group.key].into_iter().chain(more).cloned().collect(),
         probe: rollout.probe,
+        paused_at: None,
+        last_change: None,
     }
 }
 

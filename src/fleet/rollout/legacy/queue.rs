@@ -126,6 +126,8 @@ impl<'a> TurnQueue<'a> {
             },
             skips_hold: hook.is_some_and(|(rollout, own)| rollout.held.contains(&own.view.content)),
             last_good: None,
+            proven: None,
+            has_lost_service: None,
             terms: None,
         }
     }

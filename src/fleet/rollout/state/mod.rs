@@ -3,6 +3,7 @@
 //! The records are stored as JSON (see `table`). A new field needs a default. A new enum variant needs a new cluster
 //! version, because members of an earlier release could not read it.
 
+mod change;
 mod halt;
 mod host;
 mod participant;
@@ -12,6 +13,7 @@ mod table;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::change::{ChangeRecord, CoveredHooks, Replacement, Trial};
 pub(crate) use self::halt::{Halt, HaltKind};
 pub(crate) use self::host::{
     Absence, FollowerName, Health, HostRecord, QueuedReboot, Redundancy, ServiceInstance, Ticket,
@@ -20,7 +22,7 @@ pub(crate) use self::participant::{
     Availability, Failure, HookSettings, Participant, ParticipantState, Priority, SetAside, Turn,
     TurnRequest, Watch,
 };
-pub(crate) use self::rollout::{RecoveryFailure, Rollout, RolloutState};
+pub(crate) use self::rollout::{Pause, PausedUndo, RecoveryFailure, Rollout, RolloutState};
 pub(crate) use self::table::{RecordName, RecordTable, RecordUpdate};
 use super::{Cause, Group};
 use crate::api::Api;
@@ -38,6 +40,11 @@ pub(crate) struct FleetState {
     pub(crate) drained: u64,
     /// Whether the records come from cluster version 5, and the coordinator is still learning their instances.
     pub(crate) is_migrating: bool,
+    /// The ID of the last change of keys that the coordinator has taken note of.
+    pub(crate) last_change: u64,
+    /// The recent changes of keys, by their IDs in the history.
+    #[serde(skip)]
+    pub(crate) changes: OrdMap<u64, ChangeRecord>,
     #[serde(skip)]
     pub(crate) rollouts: OrdMap<Group, Rollout>,
     #[serde(skip)]
@@ -51,6 +58,8 @@ impl Default for FleetState {
             removed: 0,
             drained: 0,
             is_migrating: false,
+            last_change: 0,
+            changes: OrdMap::new(),
             rollouts: OrdMap::new(),
             hosts: OrdMap::new(),
         }
@@ -61,6 +70,12 @@ impl FleetState {
     /// Returns the revision that the next update gets.
     pub(crate) fn next_revision(&self) -> u64 {
         self.revision.saturating_add(1)
+    }
+
+    pub(crate) fn list_changes_in_progress(&self) -> impl Iterator<Item = (&u64, &ChangeRecord)> {
+        self.changes
+            .iter()
+            .filter(|(_, change)| change.is_in_progress())
     }
 
     /// Returns whether a host has any record.
@@ -186,6 +201,10 @@ impl FleetState {
             };
             rollout.recover(index, self.revision);
             self.rollouts.insert(group, rollout);
+        }
+
+        for (id, _) in self.clone().list_changes_in_progress() {
+            self.changes[id].was_restored = true;
         }
     }
 }

@@ -17,7 +17,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::host::{ServiceInstance, Ticket};
-use crate::fleet::rollout::{Phase, StepTrust, View, matches_service_name};
+use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
 
 /// The record of one host's hook in a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +36,8 @@ pub(crate) struct Participant {
     pub(crate) passed: Option<View>,
     /// The digest of the hook file at that time.
     pub(crate) passed_file: Option<String>,
+    /// The digest of the hook file when the whole rollout last succeeded.
+    pub(crate) succeeded_file: Option<String>,
     /// The index of the last version that it reported as applied.
     pub(crate) applied_index: Option<u64>,
     /// The time at which it last began a change, in seconds since 1970.
@@ -208,6 +210,19 @@ pub(crate) enum Watch {
 }
 
 impl HookSettings {
+    /// Returns the keys that the hook watches in a rollout.
+    pub(crate) fn scope(&self, group: &Group) -> KeyScope {
+        KeyScope {
+            api: group.api,
+            keys: [&group.key]
+                .into_iter()
+                .chain(&self.keys)
+                .cloned()
+                .collect(),
+            recursive: self.recursive,
+        }
+    }
+
     /// Returns whether the hook's command may take an instance down.
     pub(crate) fn affects(&self, key: &str, instance: &ServiceInstance) -> bool {
         let Some(names) = &self.services else {
@@ -365,6 +380,11 @@ impl Participant {
             // The host is working again, so the report of its rollback was lost.
             self.state = ParticipantState::RolledBack { failure };
         }
+    }
+
+    /// Returns whether a service has failed under observation, even if the rollout has not halted yet.
+    pub(crate) fn is_losing_service(&self) -> bool {
+        matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
 
     /// Transitions to `Unable`, which returns the turn and lets other hosts go first.

@@ -34,6 +34,9 @@ pub(crate) struct Rollout {
     pub(crate) proven_files: Vec<String>,
     /// The revision of the last request for the hosts to confirm their files.
     pub(crate) probe: u64,
+    /// The index of the last version of the keys that has succeeded on the whole rollout.
+    pub(crate) succeeded_index: u64,
+    pub(crate) pause: Option<Pause>,
     #[serde(skip)]
     pub(crate) participants: OrdMap<String, Participant>,
 }
@@ -56,6 +59,24 @@ pub(crate) enum RolloutState {
     Halted {
         halt: Box<Halt>,
     },
+}
+
+/// An operator's pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pause {
+    /// The time at which it began, in seconds since 1970.
+    pub(crate) time: u64,
+    /// The last change of the rollout's keys, if that is an undo during the pause.
+    pub(crate) undo: Option<PausedUndo>,
+}
+
+/// An undo that may pass a pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PausedUndo {
+    /// The index above which a host's applied version must be, so that the undo brings it no other change.
+    pub(crate) applied_after: u64,
+    /// The index before the undo.
+    pub(crate) since: u64,
 }
 
 /// A host that was set aside because it failed with values that the fleet has run before.

@@ -35,6 +35,7 @@ pub(crate) enum RecordName {
     Host(String),
     Rollout(Group),
     Participant(Group, String),
+    Change(u64),
 }
 
 impl RecordName {
@@ -42,6 +43,7 @@ impl RecordName {
     pub(crate) fn encode(&self) -> String {
         let parts = match self {
             Self::Fleet => json!(["fleet"]),
+            Self::Change(id) => json!(["change", id.to_string()]),
             Self::Host(host) => json!(["host", host]),
             Self::Rollout(group) => json!(["rollout", group.api, group.key, group.hook]),
             Self::Participant(group, host) => {
@@ -60,6 +62,7 @@ impl RecordName {
 
         match (kind.as_str(), parts) {
             ("fleet", []) => Some(Self::Fleet),
+            ("change", [id]) => Some(Self::Change(id.parse().ok()?)),
             ("host", [host]) => Some(Self::Host(host.clone())),
             ("rollout", [api, key, hook]) => Some(Self::Rollout(to_group(api, key, hook)?)),
             ("participant", [api, key, hook, host]) => {
@@ -118,6 +121,10 @@ impl RecordTable {
 
         for (host, before, after) in list_differences(&old.hosts, &new.hosts) {
             documents.extend(self.rewrite(&RecordName::Host(host.clone()), before, after));
+        }
+
+        for (id, before, after) in list_differences(&old.changes, &new.changes) {
+            documents.extend(self.rewrite(&RecordName::Change(*id), before, after));
         }
 
         let absent = Rollout::default();
@@ -233,8 +240,12 @@ impl RecordTable {
                     revision: state.revision,
                     rollouts: state.rollouts.clone(),
                     hosts: state.hosts.clone(),
+                    changes: state.changes.clone(),
                     ..serde_json::from_str(document)?
                 };
+            }
+            RecordName::Change(id) => {
+                state.changes.insert(id, serde_json::from_str(document)?);
             }
             RecordName::Host(host) => {
                 state.hosts.insert(host, serde_json::from_str(document)?);
@@ -265,6 +276,9 @@ impl RecordTable {
     fn remove_record(&mut self, record: &RecordName) {
         match record {
             RecordName::Fleet => {}
+            RecordName::Change(id) => {
+                self.state.changes.remove(id);
+            }
             RecordName::Host(host) => {
                 self.state.hosts.remove(host);
             }

@@ -3,7 +3,9 @@
 use super::Queue;
 use super::blocker::Blocker;
 use super::disruption::{DisruptionKind, Rank, WaiterId};
-use crate::fleet::rollout::advice::{format_command, format_override, format_resume};
+use crate::fleet::rollout::advice::{
+    format_command, format_override, format_resume, format_unpause,
+};
 use crate::fleet::rollout::state::{Health, Watch};
 use crate::fleet::rollout::{Cause, Group, ListedBlocker, Obstacle};
 
@@ -53,6 +55,7 @@ impl Queue<'_> {
                 Some(format_command("host drain", &[awaited], &[]))
             }
             _ if matches!(blocker, Blocker::SetAside(_)) => group.map(format_resume),
+            _ if *blocker == Blocker::Paused => group.map(format_unpause),
             _ if is_stuck && describe_consequence(blocker).is_some() => {
                 Some(format_override(host, group))
             }
@@ -114,7 +117,8 @@ impl Queue<'_> {
             Blocker::Obstacle(_)
             | Blocker::UnknownRedundancy { .. }
             | Blocker::SetAside(_)
-            | Blocker::NewLeader => false,
+            | Blocker::NewLeader
+            | Blocker::Paused => false,
         }
     }
 
@@ -176,6 +180,7 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         | Blocker::UnknownRedundancy { .. }
         | Blocker::Canary { .. }
         | Blocker::SetAside(_)
-        | Blocker::NewLeader => None,
+        | Blocker::NewLeader
+        | Blocker::Paused => None,
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::fleet::rollout::state::{FollowerName, Health, SetAside};
-use crate::fleet::rollout::{Obstacle, OutCause};
+use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 
 /// The reason for a wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +40,7 @@ pub(super) enum Blocker {
     SetAside(SetAside),
     /// The leader is new, and waits for the reports of the hosts.
     NewLeader,
+    Paused,
 }
 
 impl Blocker {
@@ -51,7 +52,9 @@ impl Blocker {
             | Self::Canary { host }
             | Self::LostService { host, .. } => Some(host),
             Self::FailingFollower { follower, .. } => Some(&follower.host),
-            Self::UnknownRedundancy { .. } | Self::SetAside(_) | Self::NewLeader => None,
+            Self::UnknownRedundancy { .. } | Self::SetAside(_) | Self::NewLeader | Self::Paused => {
+                None
+            }
         }
     }
 
@@ -72,8 +75,9 @@ impl Blocker {
             Self::Canary { .. } => "canary",
             Self::LostService { .. } => "lost-service",
             Self::FailingFollower { .. } => "failing-follower",
-            Self::SetAside(_) => "set-aside",
-            Self::NewLeader => "new-leader",
+            Self::SetAside(_) => ListedBlocker::SET_ASIDE,
+            Self::NewLeader => ListedBlocker::NEW_LEADER,
+            Self::Paused => ListedBlocker::PAUSED,
         }
     }
 
@@ -154,6 +158,7 @@ impl fmt::Display for Blocker {
                 "this host is set aside, because {}",
                 describe_set_aside(*cause)
             ),
+            Self::Paused => f.write_str("the rollout is paused"),
             Self::NewLeader => {
                 f.write_str("the leader is new, and waits for the reports of the hosts")
             }

@@ -104,6 +104,8 @@ impl<'a> Queue<'a> {
                 rollout.proven_files.contains(&participant.view.content)
             }),
             last_good: None,
+            proven: None,
+            has_lost_service: hook.map(|(_, participant)| participant.is_losing_service()),
             terms: Some(self.find_terms(host, group).unwrap_or_default()),
         }
     }

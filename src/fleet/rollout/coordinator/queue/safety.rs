@@ -55,6 +55,9 @@ impl<'a> Safety<'a> {
         ) {
             return Some(Blocker::Obstacle(obstacle));
         }
+        if rollout.is_paused_for(participant) {
+            return Some(Blocker::Paused);
+        }
         if self.state.has_drain(host, Cause::Reboot) && !waiter.is_idle() {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }

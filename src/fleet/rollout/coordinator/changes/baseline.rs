@@ -1,0 +1,75 @@
+//! The version of the keys, and the hook files, that last succeeded on a whole rollout. Only later changes can be suspects.
+
+use super::hooks::{FleetHooks, has_working_files};
+use crate::fleet::rollout::Group;
+use crate::fleet::rollout::coordinator::completion::is_expected;
+use crate::fleet::rollout::coordinator::hook_reports::HookReports;
+use crate::fleet::rollout::coordinator::listing::find_service_fault;
+use crate::fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
+
+/// Moves the baseline of each rollout up to the version that all its hosts have passed.
+pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
+    let before = state.clone();
+    let fleet = FleetHooks::new(&before, reports);
+
+    for (group, rollout) in &before.rollouts {
+        let Some(index) = find_succeeded_index(fleet, group, rollout) else {
+            continue;
+        };
+        if index > rollout.succeeded_index {
+            state.rollouts[group].succeeded_index = index;
+        }
+
+        let has_new_file =
+            |participant: &Participant| participant.succeeded_file != participant.passed_file;
+        if rollout.state == RolloutState::Idle && rollout.participants.values().any(has_new_file) {
+            state.rollouts[group].update_participants(|participant| {
+                participant
+                    .succeeded_file
+                    .clone_from(&participant.passed_file);
+            });
+        }
+    }
+}
+
+/// Returns the highest index that all hosts have passed, or none while a failure or a doubt remains.
+fn find_succeeded_index(fleet: FleetHooks<'_>, group: &Group, rollout: &Rollout) -> Option<u64> {
+    if rollout.active_halt().is_some() {
+        return None;
+    }
+
+    let mut passed = Vec::new();
+    for (host, participant) in &rollout.participants {
+        // Leave out a host with a fault of its own. It would make every later change a suspect for ever.
+        let was_down = matches!(
+            participant.watch,
+            Some(Watch::Down {
+                was_working: false,
+                ..
+            })
+        );
+        let is_unable = fleet
+            .find(group, host)
+            .find_inability(participant, 0)
+            .is_some();
+        let fault = find_service_fault(fleet.state, host, participant);
+
+        if fault.as_ref().is_some_and(|fault| !fault.is_final) {
+            return None;
+        }
+        if was_down || is_unable || !is_expected(fleet.state, host, participant) {
+            continue;
+        }
+        if fault.is_some() || !has_working_files(participant) {
+            return None;
+        }
+        passed.push(participant.passed.as_ref()?);
+    }
+
+    // Hosts see the same values at different indices, so take the highest one if they all agree.
+    let newest = passed.iter().max_by_key(|view| view.index)?;
+    if passed.iter().all(|view| view.has_values_of(newest)) {
+        return Some(newest.index);
+    }
+    passed.iter().map(|view| view.index).min()
+}

@@ -1,0 +1,325 @@
+//! The state hooks of the fleet, and the stage of each with regard to a change.
+//!
+//! A hook that takes part in a rollout is judged by its steps. Any other one is judged by the report of its host.
+
+use std::collections::BTreeSet;
+
+use crate::fleet::rollout::coordinator::hook_reports::{HookReports, ReportedHook};
+use crate::fleet::rollout::coordinator::listing::find_service_fault;
+use crate::fleet::rollout::state::{
+    Availability, ChangeRecord, FleetState, Participant, ParticipantState, Rollout,
+};
+use crate::fleet::rollout::{
+    Cause, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase, View,
+};
+
+/// All that is known about the state hooks of the fleet.
+#[derive(Clone, Copy)]
+pub(crate) struct FleetHooks<'a> {
+    pub(super) state: &'a FleetState,
+    pub(super) reports: &'a HookReports,
+}
+
+/// All that is known about one host's hook.
+#[derive(Clone, Copy)]
+pub(crate) struct KnownHook<'a> {
+    fleet: FleetHooks<'a>,
+    pub(super) group: &'a Group,
+    pub(super) host: &'a str,
+    pub(super) registered: Option<(&'a Rollout, &'a Participant)>,
+    pub(super) reported: Option<&'a ReportedHook>,
+}
+
+impl<'a> FleetHooks<'a> {
+    pub(crate) fn new(state: &'a FleetState, reports: &'a HookReports) -> Self {
+        Self { state, reports }
+    }
+
+    /// Lists the hooks that are registered in a rollout or are in a report.
+    pub(crate) fn list(self) -> impl Iterator<Item = KnownHook<'a>> {
+        let mut names = BTreeSet::new();
+        for (group, rollout) in &self.state.rollouts {
+            names.extend(rollout.participants.keys().map(|host| (group, host)));
+        }
+        for (host, report) in &self.reports.hosts {
+            names.extend(report.hooks.keys().map(|group| (group, host)));
+        }
+
+        names
+            .into_iter()
+            .map(move |(group, host)| self.find(group, host))
+    }
+
+    pub(crate) fn find(self, group: &'a Group, host: &'a str) -> KnownHook<'a> {
+        let registered = self
+            .state
+            .rollouts
+            .get(group)
+            .zip(self.state.participant(host, group));
+        let reported = self
+            .reports
+            .hosts
+            .get(host)
+            .and_then(|report| report.hooks.get(group));
+
+        KnownHook {
+            fleet: self,
+            group,
+            host,
+            registered,
+            reported,
+        }
+    }
+
+    /// Rates the hooks that a change covers, as they are now.
+    pub(crate) fn rate_covered(self, change: &'a ChangeRecord) -> Vec<HookResult> {
+        change
+            .list_hooks()
+            .map(|(group, host)| self.find(group, host).rate(change.since))
+            .collect()
+    }
+}
+
+impl<'a> KnownHook<'a> {
+    pub(crate) fn scope(&self) -> KeyScope {
+        match (self.registered, self.progress()) {
+            (Some((_, participant)), _) => participant.hook.scope(self.group),
+            (None, Some(progress)) => progress.scope.clone(),
+            (None, None) => KeyScope::default(),
+        }
+    }
+
+    pub(super) fn progress(&self) -> Option<&'a HookProgress> {
+        self.reported.map(|reported| &reported.progress)
+    }
+
+    /// Returns the index of the last version of the keys that it has applied.
+    pub(super) fn applied_index(&self) -> u64 {
+        match (self.registered, self.progress()) {
+            (Some((_, participant)), _) => participant.applied_index.unwrap_or(0),
+            (None, Some(progress)) => progress.applied,
+            (None, None) => 0,
+        }
+    }
+
+    /// Returns its stage with regard to the change that came after the index `since`.
+    pub(super) fn rate(&self, since: u64) -> HookResult {
+        let state = self.fleet.state;
+        if state.has_drain(self.host, Cause::Operator) {
+            return self.at(HookStage::Drained);
+        }
+
+        let result = match self.registered {
+            Some((rollout, participant)) => self.rate_steps(rollout, participant, since),
+            None => self.rate_report(since),
+        };
+
+        let is_away = matches!(
+            result.stage,
+            HookStage::Silent | HookStage::Unable | HookStage::Removed
+        );
+        if is_away && state.has_drain(self.host, Cause::Reboot) {
+            return self.because(HookStage::Waiting, "its host is rebooting");
+        }
+        result
+    }
+
+    /// Returns its stage with regard to the keys as they are now. Their last recorded change came after `since`.
+    pub(crate) fn rate_present(&self, since: u64) -> HookResult {
+        // Count a failure after that change too, because its cause may be an untracked key or the hook file.
+        let is_faulty = self
+            .progress()
+            .is_some_and(|progress| progress.failure.is_some() || progress.inability.is_some());
+        let result = self.rate(since);
+
+        match self.progress() {
+            Some(progress) if is_faulty && result.stage == HookStage::Applied => {
+                self.rate_attempts(progress, since)
+            }
+            Some(_) | None => result,
+        }
+    }
+
+    fn rate_report(&self, since: u64) -> HookResult {
+        let Some(report) = self.fleet.reports.hosts.get(self.host) else {
+            return self.at(HookStage::Silent);
+        };
+        let Some(progress) = self.progress() else {
+            return self.at(HookStage::Removed);
+        };
+
+        // An edited `verify` can fail with the very version that the hook has applied.
+        let was_failing = progress
+            .failure
+            .as_ref()
+            .is_some_and(|failure| failure.first_index <= since);
+        if progress.applied > since && !was_failing {
+            self.at(HookStage::Applied)
+        } else if !report.is_silent {
+            self.rate_attempts(progress, since)
+        } else if progress.attempt > Some(since) {
+            self.because(
+                HookStage::Unable,
+                "its host fell silent while it was applying the change",
+            )
+        } else {
+            self.at(HookStage::Silent)
+        }
+    }
+
+    /// Rates a hook without a rollout that has not applied a change.
+    fn rate_attempts(&self, progress: &HookProgress, since: u64) -> HookResult {
+        if let Some(reason) = &progress.inability {
+            return self.because(HookStage::Unable, reason);
+        }
+
+        match &progress.failure {
+            Some(failure) if failure.is_rolling_back => {
+                self.because(HookStage::RollingBack, &failure.reason)
+            }
+            Some(failure) if failure.index > since && progress.attempt <= Some(failure.index) => {
+                self.because(HookStage::Failed, &failure.reason)
+            }
+            _ if progress.attempt.is_some() => self.at(HookStage::Changing),
+            Some(_) | None => self.at(HookStage::Waiting),
+        }
+    }
+
+    fn rate_steps(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
+        let state = self.fleet.state;
+        let has_applied = participant.applied_index > Some(since);
+        let fault = find_service_fault(state, self.host, participant);
+
+        // Once the whole rollout has passed the change, a further turn and its failure are about a later change.
+        let is_set_aside = participant.set_aside().is_some();
+        let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
+        let is_proven = since < rollout.succeeded_index && !is_set_aside && !is_down;
+
+        if let Some(fault) = &fault
+            && has_applied
+            && !is_proven
+            && !is_down
+        {
+            return self.because(HookStage::Observing, &fault.reason);
+        }
+        if self.is_silent() && !participant.has_turn() {
+            return self.at(HookStage::Silent);
+        }
+        if has_applied && (is_proven || fault.is_none() && has_working_files(participant)) {
+            return self.rate_verification(participant, since);
+        }
+        if let Some(reason) = self.find_inability(participant, since) {
+            return self.because(HookStage::Unable, reason);
+        }
+
+        if let Some(fault) = &fault
+            && has_applied
+            && participant.request.is_none()
+        {
+            return self.because(HookStage::Failed, &fault.reason);
+        }
+        self.rate_turn(rollout, participant, since)
+    }
+
+    /// Rates a participant that has applied a change, but whose `verify` may be failing outside any turn.
+    fn rate_verification(&self, participant: &Participant, since: u64) -> HookResult {
+        let failure = self
+            .progress()
+            .and_then(|progress| progress.failure.as_ref());
+        let is_idle = participant.state == ParticipantState::Applied;
+
+        match failure {
+            Some(failure) if is_idle && failure.first_index <= since => {
+                self.because(HookStage::Failed, &failure.reason)
+            }
+            Some(_) | None => self.at(HookStage::Applied),
+        }
+    }
+
+    /// Rates a running participant that has not passed a change.
+    fn rate_turn(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
+        let phase = participant.state.phase();
+        let latest = participant.wanted().unwrap_or(&participant.view);
+        let has_seen_change = latest.index > since;
+
+        let availability = self.fleet.state.availability(self.host, &participant.hook);
+        let prohibition = rollout.find_prohibition(self.host, participant, availability);
+        let is_halted = matches!(prohibition, Some(Obstacle::Halted { .. }));
+
+        if let Some(failure) = participant.state.failure() {
+            if phase == Phase::RollingBack {
+                return self.because(HookStage::RollingBack, &failure.reason);
+            }
+
+            let was_resumed = phase == Phase::RolledBack
+                && failure.set_aside.is_none()
+                && !participant.hook.is_new;
+            let awaits_retry =
+                participant.request.is_some() && !is_halted && (failure.may_retry || was_resumed);
+            if has_seen_change && participant.view.is_like(latest) && !awaits_retry {
+                return self.because(HookStage::Failed, &failure.reason);
+            }
+        }
+
+        if is_halted && has_seen_change {
+            self.at(HookStage::Halted)
+        } else if phase == Phase::Changing && participant.request.is_none() {
+            self.at(HookStage::Changing)
+        } else {
+            self.at(HookStage::Waiting)
+        }
+    }
+
+    /// Returns the reason why a participant cannot try the change after the index `since`.
+    pub(super) fn find_inability<'p>(
+        &'p self,
+        participant: &'p Participant,
+        since: u64,
+    ) -> Option<&'p str> {
+        if let ParticipantState::Unable { reason } = &participant.state
+            && participant.view.index > since
+        {
+            Some(reason)
+        } else if participant.view.state == View::NONE {
+            Some("it is held, because this cluster lacks its keys")
+        } else if participant.is_stopped {
+            Some("it is not running")
+        } else if participant.has_turn() {
+            None
+        } else {
+            self.progress()?.inability.as_deref()
+        }
+    }
+
+    fn is_silent(&self) -> bool {
+        let report = self.fleet.reports.hosts.get(self.host);
+        self.fleet.state.is_silent(self.host) || report.is_some_and(|report| report.is_silent)
+    }
+
+    fn at(&self, stage: HookStage) -> HookResult {
+        HookResult {
+            host: self.host.to_owned(),
+            group: self.group.clone(),
+            stage,
+            reason: None,
+        }
+    }
+
+    pub(super) fn because(&self, stage: HookStage, reason: &str) -> HookResult {
+        HookResult {
+            reason: Some(reason.to_owned()),
+            ..self.at(stage)
+        }
+    }
+}
+
+/// Returns whether nothing in a participant's later steps casts doubt on the files that it last applied.
+pub(super) fn has_working_files(participant: &Participant) -> bool {
+    let began_turn_unhealthy = participant
+        .state
+        .turn()
+        .is_some_and(|turn| turn.availability != Availability::Up);
+    let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
+
+    participant.state.failure().is_none() && !began_turn_unhealthy && !is_unconfirmed
+}

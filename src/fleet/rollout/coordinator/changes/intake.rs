@@ -1,0 +1,156 @@
+//! Takes note of the changes that have entered the history since the last decision.
+
+use std::collections::BTreeMap;
+
+use super::hooks::FleetHooks;
+use super::trials;
+use crate::fleet::rollout::coordinator::history::KeyChange;
+use crate::fleet::rollout::coordinator::observations::Observations;
+use crate::fleet::rollout::coordinator::pauses;
+use crate::fleet::rollout::state::{ChangeRecord, FleetState, Replacement};
+
+/// The number of applies and undos whose records are kept.
+const APPLIES_MAX: usize = 256;
+
+/// The number of ordinary writes whose records are kept. It is separate, so that a burst of writes displaces no apply.
+const WRITES_MAX: usize = 64;
+
+/// The age, in seconds, above which a change from before the fleet's first hook gets no outcome.
+const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
+
+/// Creates a record for each new change that some hook watches, and notes the values that it replaces.
+///
+/// Call it before a step is carried out, so that it sees the hooks as they were before the change.
+pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
+    state: &mut FleetState,
+    observed: &Observations<'_>,
+) {
+    let before = state.clone();
+    let fleet = FleetHooks::new(&before, observed.hook_reports);
+    complete_coverage(state, fleet, observed);
+
+    let new = Vec::from_iter(observed.history.list_changes(before.last_change));
+    let Some(newest) = new.first() else {
+        return;
+    };
+    state.last_change = newest.id;
+
+    let oldest_kept_write = new
+        .iter()
+        .filter(|change| change.is_write)
+        .nth(WRITES_MAX - 1)
+        .map_or(0, |change| change.id);
+    let mut in_progress: BTreeMap<u64, KeyChange> = before
+        .list_changes_in_progress()
+        .filter_map(|(&id, _)| Some((id, observed.history.find_change(id)?)))
+        .collect();
+
+    for change in new.into_iter().rev() {
+        for earlier in in_progress.values() {
+            note_replacement(state, earlier, &change);
+        }
+        if let Some(undone) = change.undoes.and_then(|id| state.changes.get_mut(&id)) {
+            undone.undone_by = Some(change.id);
+        }
+        pauses::note_change(state, observed.history, &change);
+
+        let is_displaced = change.is_write && change.id < oldest_kept_write;
+        let predates_fleet =
+            before.last_change == 0 && change.time + FIRST_CHANGE_AGE_MAX < observed.unix_time;
+        if change.is_legacy || is_displaced || predates_fleet {
+            continue;
+        }
+
+        let record = ChangeRecord {
+            since: change.since,
+            is_write: change.is_write,
+            undo_on_failure: change.undo_on_failure,
+            undoes: change.undoes,
+            ..ChangeRecord::default()
+        };
+        if let Some(record) = cover_hooks(record, &change, fleet) {
+            state.changes.insert(change.id, record);
+            in_progress.insert(change.id, change);
+        }
+    }
+
+    drop_old_records(state);
+}
+
+/// Adds the hooks whose reports the leader lacked when it took note of a change.
+fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
+    let incomplete = fleet
+        .state
+        .list_changes_in_progress()
+        .filter(|(_, record)| record.lacks_reports);
+
+    for (&id, record) in incomplete {
+        let change = observed.history.find_change(id).unwrap_or_default();
+        match cover_hooks(record.clone(), &change, fleet) {
+            Some(record) => state.changes.insert(id, record),
+            None => state.changes.remove(&id),
+        };
+    }
+}
+
+/// Adds the hooks that watch a changed key to a record. Returns none if the fleet has no such hook.
+fn cover_hooks(
+    mut record: ChangeRecord,
+    change: &KeyChange,
+    fleet: FleetHooks<'_>,
+) -> Option<ChangeRecord> {
+    for hook in fleet.list() {
+        if change.is_watched_by(&hook.scope()) {
+            record.cover(hook.group, hook.host);
+        }
+    }
+    record.lacks_reports = fleet.reports.is_incomplete;
+    trials::observe(&mut record, fleet);
+
+    let is_watched = record.lacks_reports || !record.covered.is_empty();
+    is_watched.then_some(record)
+}
+
+/// Records that a later change has replaced a value of an earlier one, if it has.
+fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChange) {
+    let mut shared = later
+        .keys
+        .iter()
+        .filter_map(|(key, new)| Some((earlier.keys.get(key)?, new)))
+        .peekable();
+    if earlier.api != later.api || shared.peek().is_none() {
+        return;
+    }
+    let Some(record) = state.changes.get_mut(&earlier.id) else {
+        return;
+    };
+
+    let is_reversal = shared.any(|(old, new)| new.after == old.before);
+    if record.replacement.is_some_and(|first| first.is_reversal) {
+        return;
+    }
+
+    // Name the latest change, because a wait continues with the values that are current.
+    record.replacement = Some(Replacement {
+        id: later.id,
+        since: record.replacement.map_or(later.since, |first| first.since),
+        is_reversal,
+    });
+}
+
+/// Removes the records beyond the limits. Those with a final outcome go first, and among them the oldest.
+fn drop_old_records(state: &mut FleetState) {
+    for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
+        let mut records: Vec<(bool, u64)> = state
+            .changes
+            .iter()
+            .filter(|(_, record)| record.is_write == is_write)
+            .map(|(&id, record)| (record.is_in_progress(), id))
+            .collect();
+        records.sort_unstable();
+
+        for (_, id) in records.iter().rev().skip(limit) {
+            state.changes.remove(id);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Remembers what later steps and reports no longer show: which hooks were failing before a change, and whether its own
+//! values were tried before a later change replaced them.
+
+use super::hooks::{FleetHooks, KnownHook};
+use crate::fleet::rollout::Phase;
+use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, ParticipantState, Trial, Watch};
+
+/// Updates the record of a change in progress.
+pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
+    let mut all_covered = std::mem::take(&mut change.covered);
+
+    for covered in &mut all_covered {
+        covered.trial = advance_trial(change, covered, fleet);
+
+        for host in &covered.hosts {
+            let hook = fleet.find(&covered.group, host);
+            let noted = covered.earlier_failures.get(host).copied();
+
+            if let Some(index) = find_earlier_failure(&hook, change.since) {
+                covered
+                    .earlier_failures
+                    .insert(host.clone(), index.max(noted.unwrap_or(0)));
+            } else if noted.is_some_and(|index| has_recovered(&hook, index)) {
+                covered.earlier_failures.remove(host);
+            }
+        }
+    }
+    change.covered = all_covered;
+}
+
+/// Returns the index of the latest version up to `since` with which a hook is failing, or its rollout is halted.
+fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
+    let mut indices = Vec::new();
+
+    if let Some(failure) = hook
+        .progress()
+        .and_then(|progress| progress.failure.as_ref())
+    {
+        indices.extend([failure.first_index, failure.index]);
+    }
+    if let Some((rollout, participant)) = hook.registered {
+        indices.extend(rollout.active_halt().map(|halt| halt.view.index));
+        indices.extend(participant.state.failure().map(|_| participant.view.index));
+    }
+    indices.into_iter().filter(|index| *index <= since).max()
+}
+
+/// Returns whether a hook has passed since it failed with the version at an index.
+fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
+    if let Some((rollout, participant)) = hook.registered {
+        return participant.state == ParticipantState::Applied
+            && rollout.succeeded_index >= failed_index;
+    }
+
+    hook.progress().is_some_and(|progress| {
+        let fails_anew = progress
+            .failure
+            .as_ref()
+            .is_none_or(|failure| failure.first_index > progress.applied);
+        progress.applied > failed_index && fails_anew
+    })
+}
+
+fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHooks<'_>) -> Trial {
+    let hooks = || {
+        covered
+            .hosts
+            .iter()
+            .map(|host| fleet.find(&covered.group, host))
+    };
+
+    if hooks().any(|hook| has_lost_service(change, &hook)) {
+        return Trial::Abandoned;
+    }
+    match &covered.trial {
+        Trial::Passed => Trial::Passed,
+        Trial::Running { host } => follow_turn(change, &fleet.find(&covered.group, host)),
+
+        Trial::Untried | Trial::Abandoned => {
+            let reports = || {
+                hooks()
+                    .filter(|hook| hook.registered.is_none())
+                    .filter_map(|hook| hook.progress())
+            };
+            let mut turns = hooks().map(|hook| follow_turn(change, &hook));
+
+            if let Some(running) = turns.find(|trial| matches!(trial, Trial::Running { .. })) {
+                running
+            } else if reports().any(|progress| change.has_values_at(progress.applied)) {
+                Trial::Passed
+            } else if reports()
+                .filter_map(|progress| progress.abandoned)
+                .any(|index| change.has_values_at(index))
+            {
+                Trial::Abandoned
+            } else {
+                covered.trial.clone()
+            }
+        }
+    }
+}
+
+/// Returns the state of a trial that a participant has begun.
+fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> Trial {
+    let Some((_, participant)) = hook.registered else {
+        return Trial::Untried;
+    };
+    let phase = participant.state.phase();
+
+    if phase == Phase::Applied {
+        Trial::Passed
+    } else if phase == Phase::Changing && change.has_values_at(participant.view.index) {
+        Trial::Running {
+            host: hook.host.to_owned(),
+        }
+    } else {
+        Trial::Abandoned
+    }
+}
+
+/// Returns whether a participant that has passed with the values of a change has lost a service since.
+fn has_lost_service(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
+    hook.registered.is_some_and(|(_, participant)| {
+        let has_lost = matches!(
+            participant.watch,
+            Some(
+                Watch::Lost {
+                    is_shared: false,
+                    ..
+                } | Watch::Down {
+                    was_working: true,
+                    ..
+                }
+            )
+        );
+        has_lost && change.has_values_at(hook.applied_index())
+    })
+}

@@ -1,0 +1,266 @@
+//! Decides the outcome of one change.
+//!
+//! A failure for which the change may be to blame ends it at once. Any other failure ends it only when no hook is pending,
+//! because the change must stay under observation while it reaches further hosts.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::hooks::FleetHooks;
+use super::suspects::Incident;
+use crate::fleet::rollout::coordinator::history::UndoObjection;
+use crate::fleet::rollout::coordinator::observations::Evidence;
+use crate::fleet::rollout::coordinator::timers::{Timer, Timers};
+use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, Trial};
+use crate::fleet::rollout::{
+    AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
+};
+
+/// The time for which a failure that is not the change's fault must last. The hook may be about to try again.
+const RETRY_GRACE: Duration = Duration::from_secs(3);
+
+/// The same for a hook that cannot try the change. It may be restarting, or reconnecting to the cluster.
+const RESTART_GRACE: Duration = Duration::from_secs(20);
+
+/// A change in progress, with the inputs of its verdict.
+pub(super) struct Judge<'a> {
+    pub(super) id: u64,
+    pub(super) change: &'a ChangeRecord,
+    pub(super) fleet: FleetHooks<'a>,
+    pub(super) evidence: &'a Evidence<'a>,
+}
+
+/// A final outcome.
+pub(super) struct Verdict {
+    pub(super) outcome: ChangeOutcome,
+    /// The hooks that have not applied the change.
+    pub(super) exceptions: Vec<HookResult>,
+}
+
+/// A failure with a version of the keys that contains the change.
+struct Finding<'a> {
+    incident: Incident<'a>,
+    suspects: Vec<Suspect>,
+    /// The reason why this failure cannot be held against the change, as a phrase that follows "because".
+    excuse: Option<&'static str>,
+}
+
+impl<'a> Judge<'a> {
+    /// Returns the outcome, once it is final.
+    pub(super) fn decide(&self, timers: &mut Timers) -> Option<Verdict> {
+        let findings = self.list_findings();
+        let is_blamed = findings.iter().any(|finding| finding.excuse.is_none());
+        let is_reverted = self
+            .change
+            .replacement
+            .is_some_and(|later| later.is_reversal);
+
+        let mut results = self.fleet.rate_covered(self.change);
+        if !is_blamed && !is_reverted && !self.has_settled(&results, timers) {
+            return None;
+        }
+
+        // Keep the cause, although the failed hook may be rolling back or have its service again.
+        for Finding { incident, .. } in &findings {
+            let failed = incident.hook.because(HookStage::Failed, incident.reason);
+            results.retain(|result| (&result.group, &result.host) != (&failed.group, &failed.host));
+            results.push(failed);
+        }
+
+        let outcome = self.choose_outcome(&results, &findings);
+        results.retain(|result| result.stage != HookStage::Applied);
+        Some(Verdict {
+            outcome,
+            exceptions: results,
+        })
+    }
+
+    /// Returns whether all hooks have finished, and are unlikely to try again.
+    fn has_settled(&self, results: &[HookResult], timers: &mut Timers) -> bool {
+        let has_stage = |stage| results.iter().any(|result| result.stage == stage);
+        let may_miss_hook = self.change.lacks_reports
+            || self.fleet.reports.is_incomplete && has_stage(HookStage::Silent);
+        if !self.evidence.has_fresh_reports
+            || may_miss_hook
+            || results.iter().any(|result| result.stage.is_pending())
+        {
+            return false;
+        }
+
+        let grace = if has_stage(HookStage::Unable) {
+            RESTART_GRACE
+        } else if has_stage(HookStage::Removed) || !have_succeeded(results) {
+            RETRY_GRACE
+        } else {
+            Duration::ZERO
+        };
+        timers.elapsed(Timer::Finished(self.id)) >= grace
+    }
+
+    fn choose_outcome(&self, results: &[HookResult], findings: &[Finding<'_>]) -> ChangeOutcome {
+        let has_succeeded = have_succeeded(results);
+        let Some(later) = self.change.replacement else {
+            return if has_succeeded {
+                ChangeOutcome::Succeeded
+            } else {
+                self.describe_failure(results, findings)
+            };
+        };
+
+        let has_own_values = |result: &HookResult| {
+            let applied = self.fleet.find(&result.group, &result.host).applied_index();
+            result.stage.is_left_out() || self.change.has_values_at(applied)
+        };
+        let has_failed_itself = findings
+            .iter()
+            .any(|finding| self.change.has_values_at(finding.incident.index));
+        let was_abandoned = self
+            .change
+            .covered
+            .iter()
+            .any(|covered| covered.trial == Trial::Abandoned);
+
+        let result = if has_succeeded && results.iter().all(has_own_values) {
+            return ChangeOutcome::Succeeded;
+        } else if later.is_reversal {
+            Supersession::Reverted
+        } else if has_failed_itself || was_abandoned {
+            Supersession::NeverPassed
+        } else if has_succeeded {
+            Supersession::LaterApplied
+        } else {
+            Supersession::LaterFailed
+        };
+        ChangeOutcome::Superseded {
+            by: later.id,
+            result,
+        }
+    }
+
+    fn describe_failure(&self, results: &[HookResult], findings: &[Finding<'_>]) -> ChangeOutcome {
+        let own = Suspect::Change { id: self.id };
+        let blaming = || findings.iter().filter(|finding| finding.excuse.is_none());
+        let is_sole_suspect =
+            blaming().any(|finding| finding.suspects == std::slice::from_ref(&own));
+
+        let suspects = if is_sole_suspect {
+            BTreeSet::from([own])
+        } else {
+            findings
+                .iter()
+                .flat_map(|finding| finding.suspects.clone())
+                .collect()
+        };
+
+        let objection = if self.change.was_restored {
+            Some("the cluster was restored while it was in progress")
+        } else if is_sole_suspect {
+            None
+        } else if blaming().next().is_some() {
+            Some("it is not the only suspect")
+        } else if let Some(finding) = findings.first() {
+            finding.excuse
+        } else if results.iter().all(|result| result.stage.is_left_out()) {
+            Some("no host has tried it")
+        } else {
+            Some("it is not to blame for the faults of these hosts")
+        };
+
+        ChangeOutcome::Failed {
+            suspects: Vec::from_iter(suspects),
+            undo: self.decide_undo(objection),
+        }
+    }
+
+    fn decide_undo(&self, objection: Option<&'static str>) -> AutomaticUndo {
+        if !self.change.undo_on_failure {
+            return AutomaticUndo::NotRequested;
+        }
+
+        let permission = match objection {
+            Some(reason) => Err(UndoObjection(reason)),
+            None => self.evidence.observed.history.check_undo(self.id),
+        };
+        match permission {
+            Ok(()) => AutomaticUndo::Done,
+            Err(UndoObjection(reason)) => AutomaticUndo::Declined {
+                reason: reason.to_owned(),
+            },
+        }
+    }
+
+    fn list_findings(&self) -> Vec<Finding<'a>> {
+        let mut findings = Vec::new();
+
+        for covered in &self.change.covered {
+            for incident in self.list_incidents(covered) {
+                if (incident.baseline..incident.index).contains(&self.change.since) {
+                    findings.extend(self.examine(covered, incident));
+                }
+            }
+        }
+        findings
+    }
+
+    fn list_incidents(&self, covered: &'a CoveredHooks) -> Vec<Incident<'a>> {
+        let group = &covered.group;
+        let mut incidents: Vec<_> = covered
+            .hosts
+            .iter()
+            .filter(|host| !self.fleet.state.is_drained(host))
+            .filter_map(|host| Incident::of_report(self.fleet.find(group, host)))
+            .collect();
+
+        // Include a halt that has ended, because later values can end one in the decision that begins it.
+        if let Some(rollout) = self.fleet.state.rollouts.get(group) {
+            incidents.extend(
+                rollout
+                    .halts()
+                    .map(|halt| Incident::of_halt(self.fleet, group, rollout, halt)),
+            );
+        }
+        incidents
+    }
+
+    /// Finds the suspects of a failure. Returns none if one of them has been undone, because the hosts then try again.
+    fn examine(&self, covered: &CoveredHooks, incident: Incident<'a>) -> Option<Finding<'a>> {
+        let inquiry = incident.inquire(self.fleet.state, self.evidence.observed.history);
+        if inquiry.has_undone_change_at(incident.index) {
+            return None;
+        }
+
+        let host = incident.hook.host;
+        let was_failing = covered
+            .earlier_failures
+            .get(host)
+            .is_some_and(|index| !inquiry.has_undone_change_at(*index));
+        let mut suspects = inquiry.suspects;
+
+        let excuse = if was_failing {
+            suspects.retain(|suspect| !matches!(suspect, Suspect::Change { id } if *id >= self.id));
+            Some("the hook was failing before the change")
+        } else if !covered.hosts.contains(host) {
+            Some("the failed hook is not one of those that watched its keys")
+        } else if !incident.is_trusted {
+            Some(
+                "the failed host has not proven its name, or its role may not read the hook's keys",
+            )
+        } else {
+            None
+        };
+        Some(Finding {
+            incident,
+            suspects,
+            excuse,
+        })
+    }
+}
+
+/// Returns whether some hook has applied the change, and all others have too or are left out.
+fn have_succeeded(results: &[HookResult]) -> bool {
+    let mut counted = results
+        .iter()
+        .filter(|result| !result.stage.is_left_out())
+        .peekable();
+    counted.peek().is_some() && counted.all(|result| result.stage == HookStage::Applied)
+}

@@ -1,0 +1,28 @@
+//! The state hooks in the reports of the hosts.
+
+use std::collections::BTreeMap;
+
+use crate::fleet::rollout::{Group, HookProgress};
+
+/// The state hooks in the last report of each host.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HookReports {
+    pub(crate) hosts: BTreeMap<String, ReportedHooks>,
+    /// Whether reports may be missing, or seem old, only because this member has not been listening for long enough.
+    pub(crate) is_incomplete: bool,
+}
+
+/// The state hooks in one report.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportedHooks {
+    pub(crate) is_silent: bool,
+    pub(crate) hooks: BTreeMap<Group, ReportedHook>,
+}
+
+/// One state hook in a report.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportedHook {
+    pub(crate) progress: HookProgress,
+    /// Whether its host has proven its name and may read its keys. Only then can its failure cause an undo.
+    pub(crate) is_trusted: bool,
+}

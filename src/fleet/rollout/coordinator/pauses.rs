@@ -1,0 +1,93 @@
+//! An operator's pause of a rollout. Running turns finish, and further ones may only take a change back.
+
+use super::history::{ChangeHistory, KeyChange};
+use crate::fleet::rollout::state::{FleetState, Participant, Pause, PausedUndo, Rollout};
+use crate::fleet::rollout::{Group, Refusal};
+
+/// Begins or ends the pause of a rollout. A halt stays as it is.
+pub(super) fn set_pause(
+    state: &mut FleetState,
+    group: &Group,
+    is_paused: bool,
+    time: u64,
+) -> Result<(), Refusal> {
+    let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
+
+    if !is_paused {
+        rollout.pause = None;
+    } else if rollout.pause.is_none() {
+        rollout.pause = Some(Pause { time, undo: None });
+    }
+    Ok(())
+}
+
+/// Lets an undo through the paused rollouts that watch its keys. Any other change ends that exemption.
+pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
+    let before = state.clone();
+
+    for (group, rollout) in before
+        .rollouts
+        .iter()
+        .filter(|(_, rollout)| rollout.pause.is_some())
+    {
+        let is_watched = |change: &KeyChange| {
+            rollout
+                .participants
+                .values()
+                .any(|participant| change.is_watched_by(&participant.hook.scope(group)))
+        };
+        if !is_watched(change) {
+            continue;
+        }
+
+        let undo = change
+            .undoes
+            .and_then(|id| history.find_change(id))
+            .map(|undone| {
+                // An undo would bring the changes that stand between it and the undone one, so exempt only hosts that have them.
+                let between: Vec<_> = history
+                    .list_changes(undone.id)
+                    .filter(|other| other.id < change.id && is_watched(other))
+                    .collect();
+                let is_standing = |other: &&KeyChange| {
+                    other.undoes.is_none()
+                        && between.iter().all(|later| later.undoes != Some(other.id))
+                };
+
+                PausedUndo {
+                    applied_after: between.iter().find(is_standing).unwrap_or(&undone).since,
+                    since: change.since,
+                }
+            });
+        if let Some(pause) = &mut state.rollouts[group].pause {
+            pause.undo = undo;
+        }
+    }
+}
+
+impl Rollout {
+    /// Returns whether a pause keeps a participant from the version that it wants.
+    pub(super) fn is_paused_for(&self, participant: &Participant) -> bool {
+        let (Some(pause), Some(wanted)) = (&self.pause, participant.wanted()) else {
+            return false;
+        };
+
+        let continues_turn = participant.has_turn();
+        let wants_undo = pause.undo.is_some_and(|undo| {
+            let has_undone_change = participant.is_broken()
+                || participant
+                    .applied_index
+                    .is_some_and(|index| undo.applied_after < index && index <= undo.since);
+            has_undone_change && wanted.index > undo.since
+        });
+
+        let wants_last_good = self
+            .known_good
+            .first()
+            .is_some_and(|good| good.has_values_of(wanted));
+        let lacks_wanted = participant.is_broken() || !participant.has_passed_with(wanted);
+        let goes_back = wants_last_good && lacks_wanted && !participant.has_edited_file();
+
+        !continues_turn && !wants_undo && !goes_back
+    }
+}

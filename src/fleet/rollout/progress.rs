@@ -1,0 +1,82 @@
+//! The keys that a state hook watches, and its progress with their changes, as its host reports them.
+
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::Api;
+
+/// The keys that a hook watches.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeyScope {
+    pub(crate) api: Api,
+    /// The hook's keys. The first one names its rollout, if it has one.
+    pub(crate) keys: Vec<String>,
+    pub(crate) recursive: bool,
+}
+
+/// The progress of a state hook. Each index is that of a consistent version of its keys, or a revision in v3.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct HookProgress {
+    #[serde(flatten)]
+    pub(crate) scope: KeyScope,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) has_rollout: bool,
+    /// The index up to which all changes are in its files, and its command and `verify` have passed.
+    pub(crate) applied: u64,
+    /// The index of the version that it is applying now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) attempt: Option<u64>,
+    /// The index of the last version that it tried, and that failed or gave way to a newer one before it had passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) abandoned: Option<u64>,
+    /// Its failure, until an attempt passes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<HookFailure>,
+    /// The reason why it cannot try any change, such as a missing permission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inability: Option<String>,
+    /// Whether its hook file or a template on its host has changed since it last passed.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_edited: bool,
+}
+
+/// A series of failed attempts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct HookFailure {
+    /// The index of the version with which the first attempt failed.
+    pub(crate) first_index: u64,
+    /// The index of the latest version that is known to fail.
+    pub(crate) index: u64,
+    /// The failed step and its result. It has no command output and no values, because it is written to the log.
+    pub(crate) reason: String,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_rolling_back: bool,
+}
+
+impl KeyScope {
+    /// Returns whether the hook sees the changes of a key.
+    pub(crate) fn watches(&self, api: Api, key: &str) -> bool {
+        let covers = |watched: &String| {
+            let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
+                return false;
+            };
+            let is_hidden = api == Api::V2 && rest.contains("/_");
+            let is_below = rest.starts_with('/') && !is_hidden;
+            key == watched || (self.recursive && is_below)
+        };
+
+        self.api == api && self.keys.iter().any(covers)
+    }
+
+    /// Returns whether the hook sees the changes of any key at or below a prefix.
+    pub(crate) fn overlaps(&self, api: Api, prefix: &str) -> bool {
+        let directory = format!("{}/", prefix.trim_end_matches('/'));
+        let has_key_below =
+            self.api == api && self.keys.iter().any(|key| key.starts_with(&directory));
+        has_key_below || self.watches(api, prefix)
+    }
+}

@@ -1,0 +1,104 @@
+//! The record of a change of keys: the hooks that it waits for, and its outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
+
+/// A change in the history whose keys some hook watches.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ChangeRecord {
+    /// The index of its keyspace before the change. Every consistent version with a higher index contains the change.
+    pub(crate) since: u64,
+    /// Whether it is an ordinary write, as opposed to an apply or an undo.
+    pub(crate) is_write: bool,
+    pub(crate) undo_on_failure: bool,
+    /// Whether the cluster was restored while it was in progress, so that a failure may be due to a lost change.
+    pub(crate) was_restored: bool,
+    /// The ID of the change that it undoes.
+    pub(crate) undoes: Option<u64>,
+    /// The ID of the change that has undone it.
+    pub(crate) undone_by: Option<u64>,
+    pub(crate) covered: Vec<CoveredHooks>,
+    /// Whether `covered` may be incomplete, because the leader lacked some reports.
+    pub(crate) lacks_reports: bool,
+    pub(crate) replacement: Option<Replacement>,
+    pub(crate) outcome: ChangeOutcome,
+    /// The hooks that had not applied the change when its outcome became final.
+    pub(crate) exceptions: Vec<HookResult>,
+}
+
+/// The hooks of one name and first key that the outcome of a change covers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CoveredHooks {
+    pub(crate) group: Group,
+    pub(crate) hosts: BTreeSet<String>,
+    /// For each host that was failing before the change, the index of the version that it failed with.
+    pub(crate) earlier_failures: BTreeMap<String, u64>,
+    pub(crate) trial: Trial,
+}
+
+/// The first attempt of some hooks with the values of a change, before a later change replaced them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub(crate) enum Trial {
+    Untried,
+    Running { host: String },
+    Passed,
+    Abandoned,
+}
+
+/// The later change that has replaced a value of a change in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Replacement {
+    pub(crate) id: u64,
+    /// The last index at which the keys had all values of the replaced change.
+    pub(crate) since: u64,
+    /// Whether a value is back at what it was before the replaced change.
+    pub(crate) is_reversal: bool,
+}
+
+impl ChangeRecord {
+    pub(crate) fn is_in_progress(&self) -> bool {
+        self.outcome == ChangeOutcome::InProgress
+    }
+
+    /// Returns whether the version of the keys at an index has all values of this change.
+    pub(crate) fn has_values_at(&self, index: u64) -> bool {
+        index > self.since && self.replacement.is_none_or(|later| index <= later.since)
+    }
+
+    pub(crate) fn covers(&self, group: &Group) -> bool {
+        self.covered.iter().any(|hooks| hooks.group == *group)
+    }
+
+    /// Lists the hooks that its outcome covers, each as its group and its host.
+    pub(crate) fn list_hooks(&self) -> impl Iterator<Item = (&Group, &String)> {
+        self.covered
+            .iter()
+            .flat_map(|hooks| hooks.hosts.iter().map(|host| (&hooks.group, host)))
+    }
+
+    /// Adds a host's hook to those that the outcome covers.
+    pub(crate) fn cover(&mut self, group: &Group, host: &str) {
+        match self
+            .covered
+            .binary_search_by(|hooks| hooks.group.cmp(group))
+        {
+            Ok(position) => {
+                self.covered[position].hosts.insert(host.to_owned());
+            }
+            Err(position) => {
+                let hooks = CoveredHooks {
+                    group: group.clone(),
+                    hosts: BTreeSet::from([host.to_owned()]),
+                    earlier_failures: BTreeMap::new(),
+                    trial: Trial::Untried,
+                };
+                self.covered.insert(position, hooks);
+            }
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! The progress and the outcome of changes, as far as a caller may see them.
+
+use std::collections::BTreeMap;
+
+use super::Service;
+use super::observations::observe_hooks;
+use super::record_error::RecordError;
+use super::rollout_rights::{mask_instances, may_follow, may_read_drains, may_use_key};
+use crate::access::Principal;
+use crate::access::ranges::Permission;
+use crate::api::Api;
+use crate::fleet::rollout::coordinator::{
+    ChangeHistory, FleetHooks, KeyChange, list_halt_suspects,
+};
+use crate::fleet::rollout::state::{ChangeRecord, FleetState};
+use crate::fleet::rollout::{
+    ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, KeyScope, Overview, ProgressQuery,
+};
+use crate::membership::reports::Reports;
+use crate::store::Store;
+
+/// The version of the programs from which the report of a host tells the progress of its state hooks.
+const FIRST_VERSION_WITH_PROGRESS: [u32; 2] = [0, 4];
+
+/// The sources of the response to one query.
+struct Survey<'a> {
+    store: &'a Store,
+    state: &'a FleetState,
+    fleet: FleetHooks<'a>,
+    reports: &'a Reports,
+    query: &'a ProgressQuery,
+}
+
+impl Service {
+    /// Returns the hooks and the outcome of a change or, without one, the hooks of some prefixes. Linearizable.
+    pub(crate) async fn read_progress(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        query: &ProgressQuery,
+    ) -> Result<ChangeProgress, RecordError> {
+        let store = self.read_latest().await?;
+        let state = store
+            .records()
+            .table()
+            .ok_or(RecordError::NoCoordinator)?
+            .state();
+        if !query
+            .prefixes
+            .iter()
+            .all(|prefix| may_follow(&store, caller, query.api, prefix))
+        {
+            return Err(RecordError::Denied);
+        }
+
+        let hook_reports = observe_hooks(&store, reports);
+        let survey = Survey {
+            store: &store,
+            state,
+            fleet: FleetHooks::new(state, &hook_reports),
+            reports,
+            query,
+        };
+        let mut progress = match query.change {
+            Some(id) => survey.follow_change(&find_readable_change(&store, caller, id)?),
+            None => survey.follow_prefixes(),
+        };
+        progress.lacks_reports = hook_reports.is_incomplete;
+
+        if !may_read_drains(&store, caller) {
+            let reasons = progress
+                .hooks
+                .iter_mut()
+                .filter_map(|hook| hook.reason.as_mut());
+            mask_instances(&store, caller, reasons.collect());
+        }
+        Ok(progress)
+    }
+
+    /// Adds the possible causes to the active halts of a listing.
+    pub(crate) fn add_suspects(&self, reports: &Reports, overview: &mut Overview) {
+        let store = self.applied().store.clone();
+        let has_halt = overview
+            .rollouts
+            .iter()
+            .any(|rollout| rollout.halt.is_some());
+        let (Some(table), true) = (store.records().table(), has_halt) else {
+            return;
+        };
+
+        let hook_reports = observe_hooks(&store, reports);
+        let fleet = FleetHooks::new(table.state(), &hook_reports);
+        for rollout in &mut overview.rollouts {
+            if let Some(halt) = &mut rollout.halt {
+                halt.suspects = list_halt_suspects(fleet, &store, &rollout.group);
+            }
+        }
+    }
+}
+
+impl Survey<'_> {
+    fn follow_change(&self, change: &KeyChange) -> ChangeProgress {
+        let scopes = self.list_scopes();
+        let mut progress = ChangeProgress::default();
+
+        if let Some(record) = self.state.changes.get(&change.id) {
+            let present = self.fleet.rate_covered(record);
+            progress.is_rolling_back = present
+                .iter()
+                .any(|hook| hook.stage == HookStage::RollingBack);
+            progress.hooks = if record.is_in_progress() {
+                present
+            } else {
+                list_final_results(record)
+            };
+            progress.outcome = Some(record.outcome.clone());
+            progress.undone_by = record.undone_by;
+        } else if self.awaits_leader(change, &scopes) {
+            progress.outcome = Some(ChangeOutcome::InProgress);
+        }
+        progress
+            .hooks
+            .extend(self.list_unchecked(|scope| change.is_watched_by(scope)));
+
+        for prefix in &self.query.prefixes {
+            let below = to_scope(change.api, prefix);
+            let mut changed = change
+                .keys
+                .keys()
+                .filter(|key| below.watches(change.api, key))
+                .peekable();
+            let is_watched =
+                |key: &String| scopes.iter().any(|scope| scope.watches(change.api, key));
+            if changed.peek().is_some() && !changed.any(is_watched) {
+                progress.unwatched.push(prefix.clone());
+            }
+        }
+        progress
+    }
+
+    fn follow_prefixes(&self) -> ChangeProgress {
+        let ProgressQuery { api, prefixes, .. } = self.query;
+        let is_selected =
+            |scope: &KeyScope| prefixes.iter().any(|prefix| scope.overlaps(*api, prefix));
+        let scopes = self.list_scopes();
+        let mut progress = ChangeProgress::default();
+
+        let mut last_changes = BTreeMap::new();
+        for hook in self.fleet.list().filter(|hook| is_selected(&hook.scope())) {
+            let since = last_changes
+                .entry(hook.scope())
+                .or_insert_with_key(|scope| {
+                    let last = self
+                        .store
+                        .list_changes(0)
+                        .find(|change| change.is_watched_by(scope));
+                    last.filter(|change| !change.is_legacy)
+                        .map_or(0, |change| change.since)
+                });
+            progress.hooks.push(hook.rate_present(*since));
+        }
+        progress.is_rolling_back = progress
+            .hooks
+            .iter()
+            .any(|hook| hook.stage == HookStage::RollingBack);
+        progress.hooks.extend(self.list_unchecked(is_selected));
+
+        let is_unwatched =
+            |prefix: &&String| !scopes.iter().any(|scope| scope.overlaps(*api, prefix));
+        progress.unwatched = prefixes.iter().filter(is_unwatched).cloned().collect();
+
+        let recorded = self
+            .state
+            .list_changes_in_progress()
+            .filter_map(|(id, _)| self.store.find_change(*id));
+        let new = self
+            .store
+            .list_changes(self.state.last_change)
+            .filter(|change| self.awaits_leader(change, &scopes));
+        progress.in_progress = recorded
+            .chain(new)
+            .filter(|change| {
+                prefixes
+                    .iter()
+                    .any(|prefix| change.is_watched_by(&to_scope(*api, prefix)))
+            })
+            .map(|change| change.id)
+            .collect();
+        progress.in_progress.sort_unstable();
+        progress
+    }
+
+    /// Returns whether the leader has yet to create the record of a change.
+    fn awaits_leader(&self, change: &KeyChange, scopes: &[KeyScope]) -> bool {
+        let is_new = change.id > self.state.last_change && !change.is_legacy;
+        is_new && scopes.iter().any(|scope| change.is_watched_by(scope))
+    }
+
+    fn list_scopes(&self) -> Vec<KeyScope> {
+        let mut scopes = Vec::from_iter(self.fleet.list().map(|hook| hook.scope()));
+        scopes.dedup();
+        scopes
+    }
+
+    /// Lists the selected hooks of earlier releases that take part in no rollout. Their reports do not even tell whether they
+    /// are state hooks.
+    fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
+        let mut unchecked = Vec::new();
+
+        for heard in self.reports.list_heard() {
+            let report = &heard.report;
+            let version = report
+                .version
+                .split('.')
+                .take(2)
+                .filter_map(|part| part.parse::<u32>().ok());
+            if version.ge(FIRST_VERSION_WITH_PROGRESS) {
+                continue;
+            }
+
+            for item in &report.items.hooks {
+                let label = item.key_or_name();
+                let (api, key) = label
+                    .strip_prefix("v3:")
+                    .map_or((Api::V2, label), |key| (Api::V3, key));
+                let is_registered = self
+                    .state
+                    .hooks_of(&report.name)
+                    .any(|(group, _)| group.hook == item.name);
+
+                if !is_registered && is_selected(&to_scope(api, key)) {
+                    unchecked.push(HookResult {
+                        host: report.name.clone(),
+                        group: Group {
+                            api,
+                            key: key.to_owned(),
+                            hook: item.name.clone(),
+                        },
+                        stage: HookStage::Unchecked,
+                        reason: Some(format!(
+                            "it runs oxetcd {}, and last reported: {}",
+                            report.version, item.state
+                        )),
+                    });
+                }
+            }
+        }
+        unchecked
+    }
+}
+
+/// Returns a change if the caller may read one of its keys, as in the history.
+fn find_readable_change(
+    store: &Store,
+    caller: &Principal,
+    id: u64,
+) -> Result<KeyChange, RecordError> {
+    let is_readable = |change: &KeyChange| {
+        change.keys.is_empty()
+            || change
+                .keys
+                .keys()
+                .any(|key| may_use_key(store, caller, Permission::Read, change.api, key))
+    };
+
+    store.find_change(id).filter(is_readable).ok_or_else(|| {
+        RecordError::Conflict(format!(
+            "the history has no change {id} that the caller may read: etcdctl history lists them"
+        ))
+    })
+}
+
+/// Lists the hooks of a change as they were when its outcome became final.
+fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
+    let mut results = BTreeMap::new();
+
+    for (group, host) in record.list_hooks() {
+        let applied = HookResult {
+            host: host.clone(),
+            group: group.clone(),
+            stage: HookStage::Applied,
+            reason: None,
+        };
+        results.insert((group, host), applied);
+    }
+    for exception in &record.exceptions {
+        results.insert((&exception.group, &exception.host), exception.clone());
+    }
+    results.into_values().collect()
+}
+
+fn to_scope(api: Api, prefix: &str) -> KeyScope {
+    KeyScope {
+        api,
+        keys: vec![prefix.to_owned()],
+        recursive: true,
+    }
+}

@@ -1,0 +1,212 @@
+//! The history as the coordinator reads it, and the undo that the coordinator orders.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::codec::decode_record;
+use super::keys::to_path;
+use super::record::{AuditRecord, RecordClass, has_values};
+use crate::access::Author;
+use crate::api::Api;
+use crate::fleet::history::{ByteString, ChangeRefusal, UndoRequest};
+use crate::fleet::rollout::KeyScope;
+use crate::fleet::rollout::coordinator::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
+use crate::store::encoding::hash;
+use crate::store::{Event, Interest, Path, SCAN_MAX, Store};
+
+impl ChangeHistory for Store {
+    fn list_changes(&self, after: u64) -> Box<dyn Iterator<Item = KeyChange> + '_> {
+        Box::new(self.list_key_records(after).map(to_change))
+    }
+
+    fn find_change(&self, id: u64) -> Option<KeyChange> {
+        let record = self
+            .audit
+            .find(id)
+            .filter(|record| record.class == RecordClass::Keys)?;
+        Some(to_change(record))
+    }
+
+    fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool {
+        let tracked = self.audit.tracked(scope.api);
+        let is_untracked = |key: &[u8]| {
+            tracked.find(key).is_none() && scope.watches(scope.api, &String::from_utf8_lossy(key))
+        };
+
+        let mut roots = scope
+            .keys
+            .iter()
+            .filter(|key| tracked.find(key.as_bytes()).is_none());
+        roots.any(|root| match scope.api {
+            Api::V2 => to_path(root.as_bytes()).is_some_and(|root| {
+                self.has_written_node(&root, after, &is_untracked)
+                    || self.has_removed_node(root, after, &is_untracked)
+            }),
+            Api::V3 => self
+                .keyspace()
+                .list_unleased_changes(root.trim_end_matches('/').as_bytes(), after.cast_signed())
+                .iter()
+                .any(|key| is_untracked(key)),
+        })
+    }
+
+    fn check_undo(&self, id: u64) -> Result<(), UndoObjection> {
+        let Err(refusal) = self.plan_automatic_undo(id) else {
+            return Ok(());
+        };
+
+        // Name no key, because the outcome is shown to callers who may read only a part of the change.
+        let reason = if matches!(
+            refusal,
+            ChangeRefusal::Unknown(_) | ChangeRefusal::UndoDenied(_)
+        ) {
+            "its author may no longer read and write its keys"
+        } else if matches!(refusal, ChangeRefusal::NoSpace(_)) {
+            "the cluster refuses writes"
+        } else {
+            "its keys can no longer be restored"
+        };
+        Err(UndoObjection(reason))
+    }
+}
+
+impl Store {
+    /// Returns the ID of the newest change of keys, or 0 if there is none.
+    pub(crate) fn last_key_change_id(&self) -> u64 {
+        self.key_queue().next().map_or(0, |(id, _)| *id)
+    }
+
+    /// Undoes a change in the name of its author. Returns false, and changes nothing, if that is not possible.
+    pub(in crate::store) fn undo_automatically(
+        &mut self,
+        id: u64,
+        events: &mut Vec<Arc<Event>>,
+    ) -> bool {
+        let Ok(mut record) = self.plan_automatic_undo(id) else {
+            return false;
+        };
+
+        self.write_keys(&mut record, events);
+        self.append_record(record);
+        true
+    }
+
+    /// Lists the changes of keys with a higher ID than `after`, the newest first.
+    pub(super) fn list_key_records(&self, after: u64) -> impl Iterator<Item = AuditRecord> {
+        self.key_queue()
+            .take_while(move |(id, _)| *id > after)
+            .filter_map(|(_, encoded)| decode_record(encoded).ok())
+    }
+
+    fn key_queue(&self) -> impl Iterator<Item = &(u64, Bytes)> {
+        self.audit.queues[RecordClass::Keys as usize]
+            .records
+            .iter()
+            .rev()
+    }
+
+    fn plan_automatic_undo(&self, id: u64) -> Result<AuditRecord, ChangeRefusal> {
+        let undone = self.audit.find(id).ok_or(ChangeRefusal::Outdated)?;
+        let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
+        let request = UndoRequest {
+            id,
+            // Allow it to empty a prefix, because the hosts without the change still run with that prefix empty.
+            force: true,
+            message: format!("automatic undo: change {id} failed"),
+        };
+
+        let record = self.plan_undo(&author, &request)?;
+        self.check_space_for(&record)?;
+        Ok(AuditRecord {
+            author: Author {
+                time: self.read_wall_clock() / 1_000_000_000,
+                ..undone.author
+            },
+            ..record
+        })
+    }
+
+    /// Returns whether a wanted v2 key at or below `root` was written after an index, and does not expire.
+    fn has_written_node(&self, root: &Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
+        let mut pending = Vec::from_iter(self.tree.get(root).map(|node| (root, node)));
+
+        while let Some((path, node)) = pending.pop() {
+            if node.deadline.is_some() {
+                continue;
+            }
+            if node.is_directory() {
+                pending.extend(self.tree.children(path));
+            } else if node.modified > after && is_wanted(path.text().as_bytes()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns whether the events after an index show that a wanted v2 key without a TTL was removed.
+    fn has_removed_node(&self, root: Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
+        let is_wanted_removal = |event: &Event| {
+            let Some(before) = event
+                .prev_node
+                .as_ref()
+                .filter(|before| before.deadline.is_none())
+            else {
+                return false;
+            };
+            if before.directory {
+                event
+                    .removed
+                    .iter()
+                    .any(|path| is_wanted(path.text().as_bytes()))
+            } else {
+                event.node.value.is_none() && is_wanted(before.path.text().as_bytes())
+            }
+        };
+
+        let interest = Interest {
+            path: root,
+            recursive: true,
+        };
+        let first = after.max(self.history.dropped()) + 1;
+        (first..=self.index)
+            .step_by(SCAN_MAX)
+            .filter_map(|start| self.history_since(&interest, start, SCAN_MAX).ok())
+            .any(|window| window.events.iter().any(|event| is_wanted_removal(event)))
+    }
+}
+
+fn to_change(record: AuditRecord) -> KeyChange {
+    let estimated_writes = match record.api {
+        Api::V2 => record.keys.len() as u64,
+        Api::V3 => 1,
+    };
+    let digest = |value: &Option<ByteString>| value.as_ref().map(|value| hash::bytes(value));
+
+    // Leave out a key that has only gained or lost a TTL, because hooks see no change in it.
+    let keys = record
+        .keys
+        .iter()
+        .filter(|diff| diff.before != diff.after || !has_values(diff))
+        .map(|diff| {
+            let values = ValueChange {
+                before: digest(&diff.before),
+                after: digest(&diff.after),
+            };
+            (diff.key.to_text().into_owned(), values)
+        });
+
+    KeyChange {
+        id: record.id,
+        api: record.api,
+        since: record
+            .since
+            .unwrap_or(record.index.saturating_sub(estimated_writes)),
+        time: record.author.time,
+        is_legacy: record.since.is_none(),
+        is_write: !record.is_apply() && record.undoes.is_none(),
+        undo_on_failure: record.undo_as.is_some(),
+        undoes: record.undoes,
+        keys: keys.collect(),
+    }
+}

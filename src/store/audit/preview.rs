@@ -1,0 +1,121 @@
+//! The difference that `diff` and `apply` show, with what the history knows about the files that own its keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::prefixes::is_at_or_below;
+use crate::access::Principal;
+use crate::access::ranges::Permission;
+use crate::api::Api;
+use crate::fleet::history::{ByteString, ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
+use crate::store::Store;
+
+/// The number of keys and directories that are read to find out whether a prefix still has keys.
+const SEARCHED_MAX: usize = 1000;
+
+impl Store {
+    /// Compares prefixes with the keys that they are to have, for a caller that must be allowed to read them.
+    pub(crate) fn preview_change(
+        &self,
+        caller: &Principal,
+        wanted: &WantedKeys,
+    ) -> Result<PlannedChange, ChangeRefusal> {
+        let mut planned = self.compare_prefixes(caller, Permission::Read, wanted)?;
+        planned.is_secret = self.audit.has_secret(wanted.api, &planned.keys);
+        planned.dropped_prefixes = self.list_dropped_prefixes(caller, wanted);
+
+        let owners = self.find_owners_of_restored_keys(wanted.api, &planned.keys);
+        for diff in &mut planned.keys {
+            if let Some(file) = owners.get(&diff.key).filter(|file| **file != wanted.file) {
+                diff.other_file = Some(file.clone());
+            }
+        }
+        Ok(planned)
+    }
+
+    /// Lists the prefixes that a file has applied before and no longer has, if it has left keys there.
+    fn list_dropped_prefixes(&self, caller: &Principal, wanted: &WantedKeys) -> Vec<String> {
+        let mut dropped = Vec::new();
+
+        // Search both keyspaces, because a file also leaves its keys behind when its `api` changes.
+        for api in [Api::V2, Api::V3] {
+            let known = &self.audit.head.prefixes[api as usize];
+            let rights = self.rights_in(api, caller);
+            let is_kept = |key: &[u8]| {
+                api == wanted.api
+                    && wanted
+                        .prefixes
+                        .iter()
+                        .any(|prefix| is_at_or_below(key, prefix))
+            };
+
+            for (prefix, owner) in &known.owners {
+                let is_own = !wanted.file.is_empty() && owner.file == wanted.file;
+                if !is_own
+                    || is_kept(prefix.as_bytes())
+                    || !rights.permits_prefix(Permission::Read, prefix)
+                {
+                    continue;
+                }
+
+                let mut budget = SEARCHED_MAX;
+                let is_left = |key: &ByteString| {
+                    !is_kept(key)
+                        && known.find_file(&key.to_text(), 0) == Some(wanted.file.as_str())
+                };
+                let keys = self.list_owned(api, prefix, &mut budget);
+                if keys.is_none_or(|keys| keys.iter().any(|(key, _)| is_left(key))) {
+                    dropped.push(api.label(prefix));
+                }
+            }
+        }
+        dropped
+    }
+
+    /// Returns, for each key that an undo has written last, the file that had applied the restored value.
+    fn find_owners_of_restored_keys(
+        &self,
+        api: Api,
+        diffs: &[KeyDiff],
+    ) -> BTreeMap<ByteString, String> {
+        let known = &self.audit.head.prefixes[api as usize];
+        let has_lost_owner = |key: &&ByteString| {
+            self.find_stored(api, key)
+                .is_some_and(|stored| known.find_file(&key.to_text(), stored.modified).is_none())
+        };
+        let mut unresolved: BTreeSet<&ByteString> = diffs
+            .iter()
+            .map(|diff| &diff.key)
+            .filter(has_lost_owner)
+            .collect();
+
+        let mut owners = BTreeMap::new();
+        let mut undone = BTreeSet::new();
+        for record in self.list_key_records(0).filter(|record| record.api == api) {
+            if unresolved.is_empty() {
+                break;
+            }
+            if undone.contains(&record.id) {
+                continue;
+            }
+            undone.extend(record.undoes);
+
+            for KeyDiff { key, .. } in &record.keys {
+                if !unresolved.contains(key) {
+                    continue;
+                }
+
+                if record.undoes.is_some() {
+                    // Assume the owner of the prefix, in case the history has no earlier change of the key.
+                    let file = known.find_file(&key.to_text(), 0);
+                    owners.extend(file.map(|file| (key.clone(), file.to_owned())));
+                } else {
+                    unresolved.remove(key);
+                    if owners.remove(key).is_some() && record.is_apply() {
+                        owners.insert(key.clone(), record.file.clone());
+                    }
+                }
+            }
+        }
+        owners
+    }
+}

@@ -6,6 +6,7 @@ pub(crate) mod drain;
 #[doc(hidden)]
 pub mod hook;
 mod inherit;
+mod journal;
 pub(crate) mod lock;
 pub(crate) mod reboot;
 mod rollout;

@@ -163,7 +163,8 @@ pub(crate) async fn warn_of_unknown_names(names: &[String], announcers: &[Item])
     warnings
 }
 
-fn to_unit(announcer: &Item) -> Option<&str> {
+/// Returns the systemd unit that an announcer is bound to.
+pub(super) fn to_unit(announcer: &Item) -> Option<&str> {
     announcer.announcer.as_ref()?.unit.as_deref()
 }
 

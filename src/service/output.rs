@@ -13,7 +13,8 @@ use crate::fleet::rollout::{Group, ListedHalt, Overview, Request, RolloutStep};
 use crate::membership::reports::{FailureId, Reports};
 use crate::store::Store;
 
-const JOURNAL_WITHHELD: &str = "-- without access control, the journal is shown only with `show-output: readers` --";
+const JOURNAL_WITHHELD: &str =
+    "-- without access control, the journal is shown only with `show-output: readers` --";
 
 /// Moves the output from a step into the memory of this member.
 pub(super) fn divert_output(
@@ -65,7 +66,12 @@ impl Service {
     }
 
     /// Lists the last failure of each hook of a host, if the caller may read one of the hook's keys.
-    pub(crate) fn list_failures(&self, caller: &Principal, reports: &Reports, host: &str) -> Vec<ListedFailure> {
+    pub(crate) fn list_failures(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        host: &str,
+    ) -> Vec<ListedFailure> {
         let store = self.applied().store.clone();
         let is_root = may_read_drains(&store, caller);
 
@@ -77,8 +83,12 @@ impl Service {
         let failures = heard.report.items.hooks.iter().filter_map(|hook| {
             let failure = hook.failure.as_ref()?;
             let keys = &failure.keys;
-            let reads_some = keys.iter().any(|key| may_follow(&store, caller, failure.api, key));
-            let reads_all = keys.iter().all(|key| may_read_all(&store, caller, (failure.api, key), true));
+            let reads_some = keys
+                .iter()
+                .any(|key| may_follow(&store, caller, failure.api, key));
+            let reads_all = keys
+                .iter()
+                .all(|key| may_read_all(&store, caller, (failure.api, key), true));
             if !is_root && !reads_some {
                 return None;
             }

@@ -26,6 +26,7 @@ use super::status;
 use super::subject::Api;
 use crate::client::Client;
 use crate::client::report::Publisher;
+use crate::fleet::report::Notices;
 
 /// The interval at which hook files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -235,6 +236,9 @@ impl Service {
             status.inputs = hook.to_template_inputs();
             if !hook.is_by_state() {
                 status.follower = None;
+                status.progress = None;
+                status.failure = None;
+                status.notices = Notices::default();
             }
             status.unblock();
             (status.stopped, status.failing, status.running_since) = (false, None, None);

@@ -1,4 +1,4 @@
-//! The last output of a command, which explains a halt. All output still reaches the stdout and stderr of this process.
+//! The last output of a command, which explains a failure. All output still reaches the stdout and stderr of this process.
 
 use std::io::{self, Write};
 use std::process::Stdio;

@@ -10,6 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::failures::{format_failure, read_failures};
 use super::hook::STATE_DIRECTORY;
 use super::rollout::{explain::RESPONSE_TIMEOUT, explain_host};
 use super::session::{self, Session};
@@ -73,14 +74,40 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
         return Ok(false);
     };
     let (mut text, mut json) = (print::format_host(host), json!(host));
+
     // Unlike the reports, the records need a quorum.
+    let mut halted_hooks = Vec::new();
     if let Ok(Ok(overview)) = timeout(RESPONSE_TIMEOUT, session.client.fetch_rollouts()).await {
+        for rollout in &overview.rollouts {
+            if rollout.halt.as_ref().is_some_and(|halt| halt.host == name) {
+                halted_hooks.push(rollout.group.hook.clone());
+            }
+        }
+
         let explanation = explain_host(session, &overview, name).await;
         if !explanation.is_empty() {
             text += &format!("\n{explanation}");
             json["explanation"] = json!(explanation);
         }
     }
+
+    let failures = read_failures(session, name).await.unwrap_or_default();
+    for failure in &failures {
+        let lines = format_failure(session, failure);
+        let output = lines[1..].join("\n  ");
+
+        // The explanation of a halt may quote the same output.
+        let is_quoted = halted_hooks.contains(&failure.hook) && text.contains(&output);
+        if !is_quoted {
+            text += &format!(
+                "\nLast failure of the hook {}:\n  {}\n",
+                failure.hook,
+                lines.join("\n  ")
+            );
+        }
+    }
+    json["failures"] = json!(failures);
+
     session.output.print_result(&text, &json)?;
     Ok(true)
 }

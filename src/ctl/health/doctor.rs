@@ -89,6 +89,8 @@ pub(super) async fn examine(
         rollouts.diagnose(session, details),
         fleet::diagnose(session, survey, &rollouts)
     );
+    let notices = host::diagnose_notices(hooks, &hosts);
+
     let conflicts = survey.conflicts.iter();
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
@@ -97,6 +99,7 @@ pub(super) async fn examine(
         .chain(halts)
         .chain(hosts)
         .chain(host::diagnose(hooks, &rollouts))
+        .chain(notices)
         .collect()
 }
 

@@ -134,7 +134,10 @@ fn to_finding(host: &Host, problem: &Problem) -> Finding {
                 format_host_command("forget", name)
             )
         }
-        Check::Hook => format!("on {name}: etcdctl hook status, and journalctl -u etcd-hooks"),
+        Check::Hook => format!(
+            "on {name}: etcdctl hook status, and journalctl -u etcd-hooks; from here: {}",
+            format_host_command("show", name)
+        ),
         Check::Service => format!("on {name}: systemctl status 'etcd-announce@*'"),
         Check::Backup => {
             format!("on {name}: journalctl -u etcd-backup, then systemctl start etcd-backup")

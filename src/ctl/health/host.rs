@@ -32,6 +32,15 @@ pub(super) fn diagnose(state: &Path, rollouts: &RolloutSurvey) -> impl Iterator<
         })
 }
 
+/// Reports the template warnings and drifted files of this host, except those among the findings about all `hosts`.
+pub(super) fn diagnose_notices(state: &Path, hosts: &[Finding]) -> Vec<Finding> {
+    let mut notices = status::list_notices(&status::read_all(state).unwrap_or_default());
+    notices.retain(|notice| !hosts.iter().any(|known| known.text.ends_with(notice)));
+
+    let to_finding = |notice| finding(Level::Warning, "hooks", format!("this host: {notice}"), "");
+    notices.into_iter().map(to_finding).collect()
+}
+
 type Checked = io::Result<Option<(Level, String, String)>>;
 
 fn hooks(state: &Path, rollouts: &RolloutSurvey) -> Checked {

@@ -9,6 +9,7 @@ use crate::ctl::rollout::explain::{self, RESPONSE_TIMEOUT, SilentHosts, describe
 use crate::ctl::rollout::faults::{list_host_faults, list_unhealthy_instances};
 use crate::ctl::session::Session;
 use crate::fleet::report::view::Host;
+use crate::fleet::rollout::advice::format_unpause;
 use crate::fleet::rollout::{ListedRollout, Overview};
 
 const CHECK: &str = "rollouts";
@@ -122,10 +123,20 @@ impl RolloutSurvey {
     }
 }
 
-/// Reports the faults, the waits and the old agents of a rollout's hosts.
+/// Reports the pause of a rollout, and the faults, the waits and the differences of its hosts.
 fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding> {
     let name = describe(&rollout.group);
     let mut findings = Vec::new();
+
+    if rollout.paused_at.is_some() {
+        let advice = format!("to go on: {}", format_unpause(&rollout.group));
+        findings.push(finding(
+            Level::Warning,
+            CHECK,
+            format!("{name}: paused"),
+            advice,
+        ));
+    }
 
     for fault in list_host_faults(rollout) {
         let level = if fault.is_final {
@@ -140,6 +151,11 @@ fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding>
     for waiters in list_waiting_hooks(rollout) {
         let text = format!("{name}: {}", waiters.describe(silent));
         findings.push(finding(rate(&waiters), CHECK, text, ""));
+    }
+
+    if let Some(note) = explain::describe_files(rollout) {
+        let advice = "copy the hook and its templates to all hosts; to differ on purpose, use host.name in one template";
+        findings.push(finding(Level::Warning, CHECK, format!("{name}: {note}"), advice));
     }
 
     if let Some(note) = explain::describe_old_agents(rollout) {

@@ -70,7 +70,13 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     };
     let rows: Vec<_> = hooks.iter().map(row).collect();
     let table = table::aligned(["NAME", "KEY", "INDEX", "STATUS", "DETAIL"], &rows);
-    format!("{}\n\n{table}", status::summarize(hooks, now))
+    let mut text = format!("{}\n\n{table}", status::summarize(hooks, now));
+
+    let notices = status::list_notices(hooks);
+    if !notices.is_empty() {
+        text += &format!("\nwarning: {}\n", notices.join("\nwarning: "));
+    }
+    text
 }
 
 fn to_json(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{NAME_BYTES_MAX, clean};
 use crate::api::Api;
+use crate::fleet::rollout::progress::HookProgress;
 
 /// The largest number of keys of one follower.
 const FOLLOWED_KEYS_MAX: usize = 64;
@@ -128,6 +129,14 @@ impl FollowerFacts {
         // Drop a long key, because a shortened one would name another key.
         self.keys.retain(|key| key.len() <= NAME_BYTES_MAX);
         self.keys.truncate(FOLLOWED_KEYS_MAX);
+    }
+}
+
+/// Limits the reasons in a hook's progress.
+pub(super) fn bound_progress(progress: &mut HookProgress) {
+    let reason = progress.failure.as_mut().map(|failure| &mut failure.reason);
+    for text in progress.inability.iter_mut().chain(reason) {
+        clean(text, NAME_BYTES_MAX);
     }
 }
 

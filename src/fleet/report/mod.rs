@@ -4,8 +4,12 @@
 //! them (`own`). Each member keeps the reports that it has heard of (`table`), and serves them as a [`view`].
 
 mod facts;
+mod failure;
+pub(crate) mod inputs;
 pub(crate) mod instance;
+mod limits;
 mod local;
+mod notices;
 pub(crate) mod own;
 pub(crate) mod table;
 pub(crate) mod view;
@@ -15,15 +19,17 @@ mod tests;
 
 use std::fmt;
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::facts::{
     AnnouncerFacts, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, StopCause,
 };
+pub(crate) use self::failure::{JOURNAL_BYTES_MAX, ListedFailure, StepFailure, bound_output};
+pub(crate) use self::notices::{Drift, Notices};
 use crate::api::Api;
-use crate::escape::escape_controls;
-use crate::fleet::rollout::OUTPUT_BYTES_MAX;
 pub(crate) use crate::fleet::rollout::StepOutput;
+use crate::fleet::rollout::progress::HookProgress;
 
 /// The path of the view, and of the report of a worker or standby.
 pub(crate) const FLEET_PATH: &str = "/v2/fleet";
@@ -33,6 +39,9 @@ pub(crate) const TEMPLATES_PATH: &str = "/v2/fleet/templates";
 
 /// The path at which an announcer waits for the followers of its key.
 pub(crate) const FOLLOWERS_PATH: &str = "/v2/fleet/followers";
+
+/// The path of the last failures of a host's hooks.
+pub(crate) const FAILURES_PATH: &str = "/v2/fleet/failures";
 
 /// The paths that a daemon serves only to root on its own host.
 pub(crate) const LOCAL_PREFIX: &str = "/v2/local/";
@@ -71,9 +80,6 @@ pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 const NAME_BYTES_MAX: usize = 253;
 const DETAIL_BYTES_MAX: usize = 400;
 
-/// The largest number of hooks whose output is in a report.
-const OUTPUTS_MAX: usize = 4;
-
 /// The largest number of refused hosts in a report. A further one displaces the one that was refused longest ago.
 const REFUSED_MAX: usize = 16;
 
@@ -104,6 +110,9 @@ pub(crate) struct Item {
     /// The labels of the keys that hold the templates of a hook.
     #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
+    /// The inputs of a hook's templates. Agents and daemons before 0.4.0 omit them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inputs: Option<inputs::TemplateInputs>,
     /// Whether the check of a drained or withdrawn service fails.
     #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
     pub(crate) is_failing: Option<bool>,
@@ -126,9 +135,14 @@ pub(crate) struct Item {
     /// The details of a hook that announcers wait for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The output of a hook's last failure in its rollout.
+    /// The keys and the progress of a state hook. Agents and daemons before 0.4.0 omit them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) output: Option<StepOutput>,
+    pub(crate) progress: Option<HookProgress>,
+    /// The last failure of a state hook.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) failure: Option<StepFailure>,
+    #[serde(flatten)]
+    pub(crate) notices: Notices,
 }
 
 /// A key that a host's hook uses as a template.
@@ -231,13 +245,16 @@ impl Item {
             key: None,
             index: None,
             source_keys: Vec::new(),
+            inputs: None,
             is_failing: None,
             api: None,
             stop_delay: None,
             is_settling: false,
             announcer: None,
             follower: None,
-            output: None,
+            progress: None,
+            failure: None,
+            notices: Notices::default(),
         }
     }
 
@@ -284,6 +301,12 @@ impl Item {
         if let Some(follower) = &mut self.follower {
             follower.is_failing |= state == DEAD;
         }
+        if let Some(progress) = &mut self.progress
+            && state == DEAD
+        {
+            progress.attempt = None;
+            progress.inability = Some(DEAD.to_owned());
+        }
     }
 
     /// Limits the length of each text.
@@ -296,16 +319,9 @@ impl Item {
 
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
         self.follower.iter_mut().for_each(FollowerFacts::bound);
-        self.output.iter_mut().for_each(bound_output);
-    }
-
-    /// Returns its claim to room in a full report. Rollouts depend on announcers and followers even while they are healthy.
-    fn priority(&self) -> Level {
-        if self.announcer.is_some() || self.follower.is_some() {
-            self.level.max(Level::Warning)
-        } else {
-            self.level
-        }
+        self.progress.iter_mut().for_each(facts::bound_progress);
+        self.failure.iter_mut().for_each(StepFailure::bound);
+        self.notices.bound();
     }
 
     /// Makes the state unknown. A problem remains one until its source reports again.
@@ -336,47 +352,10 @@ impl Items {
         }
     }
 
-    /// Makes each text one short line, and omits the items that do not fit, the healthy ones first.
-    pub(crate) fn bound(&mut self) {
-        self.bound_with(DETAIL_BYTES_MAX);
-    }
-
-    fn bound_with(&mut self, detail_bytes_max: usize) {
+    /// Removes all failures, whose output may contain secrets.
+    pub(crate) fn remove_failures(&mut self) {
         for item in self.lists_mut().into_iter().flatten() {
-            item.bound(detail_bytes_max);
-        }
-        self.drop_excess_outputs();
-
-        let mut room = ITEMS_BYTES_MAX;
-        let mut omitted = self.omitted;
-        for level in [Level::Problem, Level::Warning, Level::Ok] {
-            for list in self.lists_mut() {
-                list.retain(|item| {
-                    if item.priority() != level {
-                        return true;
-                    }
-                    let left = room.checked_sub(to_json(item).len() + 1);
-                    room = left.unwrap_or(0);
-                    omitted = omitted.saturating_add(usize::from(left.is_none()));
-                    left.is_some()
-                });
-            }
-        }
-        self.omitted = omitted;
-    }
-
-    /// Drops the outputs beyond [`OUTPUTS_MAX`], so that they cannot displace items.
-    fn drop_excess_outputs(&mut self) {
-        let with_output = self.hooks.iter_mut().filter(|hook| hook.output.is_some());
-        for hook in with_output.skip(OUTPUTS_MAX) {
-            hook.output = None;
-        }
-    }
-
-    /// Removes the output of all failed steps.
-    pub(crate) fn remove_outputs(&mut self) {
-        for item in self.lists_mut().into_iter().flatten() {
-            item.output = None;
+            item.failure = None;
         }
     }
 }
@@ -462,13 +441,11 @@ pub(crate) fn is_control(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Escapes the control characters of an output, and keeps only the end of a long one.
-pub(crate) fn bound_output(output: &mut StepOutput) {
-    clean(&mut output.state, NAME_BYTES_MAX);
-
-    let text = escape_controls(&output.text);
-    let start = text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX));
-    output.text = text[start..].to_owned();
+/// Formats seconds since 1970 as a time in UTC.
+fn format_time(seconds: u64) -> String {
+    let seconds = i64::try_from(seconds).unwrap_or_default();
+    let time = Timestamp::from_second(seconds).unwrap_or_default();
+    time.strftime("%F %TZ").to_string()
 }
 
 fn clean(text: &mut String, bytes_max: usize) {

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::local::Statuses;
 use super::table::SILENCE;
-use super::{Items, Level, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, to_json};
+use super::{
+    Items, Level, Notices, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, to_json,
+};
+use crate::fleet::rollout::progress::HookProgress;
 
 /// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
 const STARTING_FOR: Duration = Duration::from_secs(60);
@@ -151,13 +154,19 @@ impl Reporter {
 pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
     items.omitted = 0;
-    items.remove_outputs();
+    items.remove_failures();
 
     let known = items.lists_mut().into_iter().flatten();
     for item in known.filter(|item| item.state != UNKNOWN) {
         item.detail.clear();
         item.index = None;
         item.is_settling = false;
+        item.notices = Notices::default();
+        item.progress = item.progress.take().map(|progress| HookProgress {
+            scope: progress.scope,
+            has_rollout: progress.has_rollout,
+            ..HookProgress::default()
+        });
 
         if let Some(announcer) = &mut item.announcer {
             announcer.has_failed_check = false;

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::{Heartbeat, Report, Role, is_valid_name, to_json};
-
-/// The time without a report after which a host is silent.
-pub(crate) const SILENCE: Duration = Duration::from_secs(10);
+pub(crate) use crate::fleet::rollout::coordinator::SILENCE;
 
 /// The time for which a host stays marked after two daemons have used its name.
 const CONTESTED_FOR: Duration = Duration::from_secs(30);

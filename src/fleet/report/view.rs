@@ -304,7 +304,7 @@ impl Host {
         self.certificate_expiry = report.certificate_expiry;
         self.machine = report.machine;
         self.items = report.items.clone();
-        self.items.remove_outputs();
+        self.items.remove_failures();
 
         if self.state != Presence::Reporting {
             for item in self.items.lists_mut().into_iter().flatten() {
@@ -352,7 +352,23 @@ impl Host {
             let text = format!("{items} not fit into its report");
             self.add_problem(Level::Warning, Check::Report, text);
         }
+        if is_current {
+            self.add_notices(clock);
+        }
         self.diagnose_certificate(clock);
+    }
+
+    fn add_notices(&mut self, clock: Timestamp) {
+        let mut texts = Vec::new();
+        for hook in &self.items.hooks {
+            for notice in hook.notices.describe(clock) {
+                texts.push(format!("hook {}: {notice}", hook.name));
+            }
+        }
+
+        for text in texts {
+            self.add_problem(Level::Warning, Check::Hook, text);
+        }
     }
 
     fn diagnose_state(&mut self) {

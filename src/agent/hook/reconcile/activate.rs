@@ -48,6 +48,12 @@ pub(super) struct TrialTerms {
     pub(super) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The terms from the cluster. They are empty below cluster version 6.
     pub(super) granted: TurnTerms,
+    /// The state that last succeeded on the whole rollout.
+    pub(super) proven: Option<String>,
+    /// Whether the rollback follows a failed change, which has chosen the earlier files to return to.
+    pub(super) undoes_change: bool,
+    /// Whether `verify` is known to fail with the last good files, so that it cannot confirm a rollback.
+    pub(super) skips_verify: bool,
     /// The step that asks for the turn again.
     pub(super) confirmation: Option<(Group, Request)>,
 }
@@ -198,7 +204,7 @@ impl Attempt {
         TurnPlan {
             is_rollback: terms.is_rollback,
             is_resumed,
-            has_verify: self.plan.verify.is_some(),
+            has_verify: self.plan.verify.is_some() && !terms.skips_verify,
             command_timeout,
             verify_timeout: self.plan.verify_timeout(),
             hold: terms.hold,

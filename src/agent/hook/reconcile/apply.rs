@@ -39,7 +39,7 @@ pub(super) struct Attempt {
     pub(super) print: PrintLine,
     /// A line for each file that was replaced, whether the command succeeded or not.
     pub(super) written: Vec<String>,
-    /// The output of the last command; empty without `rollout`.
+    /// The output of the last command.
     pub(super) output: OutputTail,
     pub(super) recovery: TrialRecovery,
 }
@@ -49,6 +49,8 @@ pub(super) struct Attempt {
 pub(super) struct TrialRecovery {
     /// The files that have passed, until they are saved as the last good ones.
     pub(super) unsaved: Option<FileSet>,
+    /// The files that last succeeded on the whole rollout, while a rollback tries them instead of the last good ones.
+    pub(super) proven: Option<FileSet>,
     /// The replaced files. While they are open, their blocks are reserved for the rollback.
     pub(super) replaced: Vec<File>,
     /// Whether the command of the last rollback has succeeded, so that its service may only be slow to start.
@@ -403,7 +405,7 @@ impl Attempt {
     pub(super) fn begin_input(&self) -> Input {
         self.output.take();
         Input {
-            tail: self.plan.at_once.map(|_| self.output.clone()),
+            tail: Some(self.output.clone()),
             context: self.context.clone(),
             ..Input::default()
         }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backup;
 use super::digest::digest;
+use super::lineage::{Contents, Lineage};
 use super::output::{self, NEW, Rendered, WriteError};
 use super::plan::StatePlan;
 use super::record::RenderRecord;
@@ -29,6 +30,8 @@ const FORMAT: u32 = 1;
 pub(super) struct FileSet {
     format: u32,
     files: BTreeMap<PathBuf, Entry>,
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    lineage: Lineage,
 }
 
 /// A directory entry.
@@ -162,6 +165,50 @@ impl FileSet {
         files
             .map(|(dest, entry)| (dest.clone(), entry.to_digest().unwrap_or_default()))
             .collect()
+    }
+
+    /// Makes these files, which a `state` of the keys has rendered, the successor of the `previous` good ones.
+    pub(super) fn follow(&mut self, previous: Self, state: &str) {
+        let replaced = previous.to_contents();
+        self.lineage = previous.lineage;
+        if replaced != self.to_contents() {
+            self.lineage.replace_files(replaced);
+        }
+        self.lineage.add_state(state);
+    }
+
+    /// Keeps the earlier files only if they have the `proven` state, and are a way back from the `wanted` digests.
+    pub(super) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
+        self.lineage.keep_proven(proven);
+        if self
+            .clone()
+            .into_earlier()
+            .is_none_or(|earlier| earlier.has_digests(wanted))
+        {
+            self.lineage.keep_proven(None);
+        }
+    }
+
+    /// Returns the earlier files with the present modes and owners. There are none if the hook has had other files since.
+    pub(super) fn into_earlier(mut self) -> Option<Self> {
+        let (lineage, mut contents) = self.lineage.into_earlier()?;
+        self.lineage = lineage;
+
+        for (dest, entry) in &mut self.files {
+            let Entry::File { base64, .. } = entry else {
+                return None;
+            };
+            *base64 = contents.remove(dest)?;
+        }
+        contents.is_empty().then_some(self)
+    }
+
+    fn to_contents(&self) -> Contents {
+        let contents = self.files.iter().filter_map(|(dest, entry)| match entry {
+            Entry::File { base64, .. } => Some((dest.clone(), base64.clone())),
+            Entry::Absent | Entry::Link(_) => None,
+        });
+        contents.collect()
     }
 
     /// Returns whether none of its files exists.
@@ -309,6 +356,26 @@ mod tests {
             serde_json::to_string(&set).expect("JSON"),
             fixture.trim_end()
         );
+    }
+
+    #[test]
+    fn the_earlier_files_are_kept_only_while_they_alone_are_proven() {
+        let fixture = include_str!("../../../../tests/data/hook-state/lineage.good");
+        let to_digests =
+            |text: &str| BTreeMap::from([(PathBuf::from("/etc/app"), digest([text.as_bytes()]))]);
+
+        for (proven, wanted, expected) in [
+            (Some("v1+directories"), "three", Some("one")),
+            (Some("v1"), "one", None),
+            (Some("v2"), "three", None),
+            (Some("unknown"), "three", None),
+            (None, "three", None),
+        ] {
+            let mut set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+            set.keep_proven(proven, &to_digests(wanted));
+            let earlier = set.into_earlier().map(|earlier| earlier.to_digests());
+            assert_eq!(earlier, expected.map(to_digests), "{proven:?}, {wanted}");
+        }
     }
 
     #[test]

@@ -18,6 +18,9 @@ use crate::host::atomic_file;
 /// The number of the newest format.
 const FORMAT: u32 = 2;
 
+/// The value of `verified` for a hook without `verify`.
+pub(super) const NO_VERIFY: &str = "none";
+
 /// The last result of a hook.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, expecting = "struct Record")]
@@ -54,6 +57,12 @@ pub(super) struct RenderRecord {
     /// The last change of each file by another program. 0.3.0 ignores them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) drift: BTreeMap<PathBuf, ForeignChange>,
+    /// The digest of the last `verify` that has passed. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) verified: Option<String>,
+    /// The digest of the hook's file and local templates when they last passed. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) sources: Option<String>,
     /// Whether the hook had passed before its key was edited.
     #[serde(skip)]
     pub(super) had_other_key: bool,
@@ -99,6 +108,11 @@ impl RenderRecord {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
+        }
+
+        // An unguarded hook had no `verify`, so its first one counts as an edit.
+        if self.format.is_none() && plan.is_guarded() {
+            self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
         // Progress that counts on good files is void without them; a pending command still runs.

@@ -112,13 +112,20 @@ async fn undo_history(
     tree: &mut Tree,
     index: u64,
 ) -> Option<()> {
-    let query = HistoryQuery {
+    let mut query = HistoryQuery {
         key: Some(subject.key.clone()),
         api: Some(subject.api),
         values: true,
         ..HistoryQuery::default()
     };
-    let changes = client.fetch_history(&query).await.ok()?.changes;
+    let mut changes = client.fetch_history(&query).await.ok()?.changes;
+
+    // Ask for secret values only if there are any, because members before 0.4.0 refuse that request.
+    if changes.iter().any(|change| change.is_secret) {
+        query.secrets = true;
+        changes = client.fetch_history(&query).await.ok()?.changes;
+    }
+
     let later = changes.iter().take_while(|change| change.index > index);
     for diff in later.flat_map(|change| &change.keys) {
         let key = diff.key.to_text();

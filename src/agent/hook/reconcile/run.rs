@@ -34,7 +34,7 @@ use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, hold, sleep_until};
 use crate::client::Client;
 use crate::fleet::report::FollowerFacts;
-use crate::fleet::report::progress::{HookProgress, KeyScope};
+use crate::fleet::rollout::progress::{HookProgress, KeyScope};
 
 /// The interval at which files are polled for changes by other programs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -80,9 +80,9 @@ pub(in crate::agent::hook) async fn run(
     print: PrintLine,
 ) -> Result<u8, RunError> {
     notify.update(&plan.name, |status| {
-status.follower = to_follower(&plan);
-status.progress = Some(to_progress(&plan));
-});
+        status.follower = to_follower(&plan);
+        status.progress = Some(to_progress(&plan));
+    });
 
     let gate = lock_gate(&plan).await.map_err(RunError::State)?;
     let (file, mut record) =
@@ -214,7 +214,10 @@ impl Run {
                 }
                 Ok(()) = probe.changed() => self.schedule.mark_probed(Instant::now()),
                 () = sleep_until(due), if due.is_some() => {}
-                _ = clock.tick(), if is_idle => self.poll_files(),
+                _ = clock.tick(), if is_idle => {
+                    self.poll_files();
+                    self.skip_unreadable_changes();
+                }
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if !is_stopping => is_stopping = true,
             }
         }
@@ -390,6 +393,25 @@ impl Run {
 
         self.correct_confirmation(&state);
         self.seen = state;
+    }
+
+    /// Confirms the changes of keys that the hook may not read, and so gets no event for. Call it while nothing is rendered.
+    fn skip_unreadable_changes(&self) {
+        if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
+            return;
+        }
+        let Some(rendered) = self.targets.borrow().as_ref().map(|last| last.index) else {
+            return;
+        };
+
+        self.notify.update(&self.plan.name, |status| {
+            if let Some(progress) = &mut status.progress
+                && progress.failure.is_none()
+                && progress.applied >= rendered
+            {
+                progress.applied = progress.applied.max(self.seen.index);
+            }
+        });
     }
 
     /// Keeps the index that the hook confirms exact where the feed reports no change.

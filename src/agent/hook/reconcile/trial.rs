@@ -66,13 +66,14 @@ impl Attempt {
     /// Records a state that the files already have, and corrects their modes and owners. Runs no command.
     pub(super) async fn adopt(&mut self, prepared: Prepared) -> Result<(), ApplyError> {
         self.refresh_context();
+        let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
             // Another program was quicker; the next comparison sees that.
             return Ok(());
         }
         self.replace(&mut change).await?;
-        let files = self.capture(&change).await?;
+        let files = self.capture(&change, &state).await?;
         self.pass(change, files).await
     }
 
@@ -87,12 +88,18 @@ impl Attempt {
             self.plan.digest_try(&prepared.digest),
             self.record.holding.take(),
         );
+        let state = prepared.state.clone();
+        self.recovery.proven = None;
         self.save_good_files().await?;
+
         let mut change = self.write_and_check(prepared).await?;
         let has_run = holding.as_ref() == Some(&tried) && change.new.is_empty();
         if self.plan.rolls_back {
-            let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
-            in_thread(move || FileSet::load(&plan, &record)?.save(&plan)).await?;
+            let mut good = self.load_good_files().await?;
+            good.keep_proven(terms.proven.as_deref(), &change.digests);
+            let plan = Arc::clone(&self.plan);
+            in_thread(move || good.save(&plan)).await?;
+
             if !self.record.is_command_pending {
                 self.recovery.replaced = change
                     .new
@@ -117,7 +124,7 @@ impl Attempt {
         self.print_lines();
 
         // Read before the command, during which other programs may change them.
-        let files = self.capture(&change).await?;
+        let files = self.capture(&change, &state).await?;
         let is_due = self.record.is_command_pending;
         if is_due {
             let result = self.activate(&mut activation).await;
@@ -171,7 +178,7 @@ impl Attempt {
     }
 
     /// Returns the files as they are, but without the edits of other programs, if the hook keeps good files.
-    async fn capture(&self, change: &Change) -> Result<Option<FileSet>, ApplyError> {
+    async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
         if !self.plan.rolls_back {
             return Ok(None);
         }
@@ -181,13 +188,53 @@ impl Attempt {
         for file in &change.edited {
             files.set_content(file);
         }
+
+        if self.plan.at_once.is_some() {
+            files.follow(self.load_good_files().await.unwrap_or_default(), state);
+        }
         Ok(Some(files))
+    }
+
+    /// Returns the files that a rollback restores.
+    async fn load_good_files(&self) -> Result<FileSet, ApplyError> {
+        if let Some(files) = self.find_unsaved_files() {
+            return Ok(files);
+        }
+
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        in_thread(move || FileSet::load(&plan, &record)).await
+    }
+
+    /// Returns the files that a rollback restores, unless they are those in the state directory.
+    fn find_unsaved_files(&self) -> Option<FileSet> {
+        let TrialRecovery {
+            proven, unsaved, ..
+        } = &self.recovery;
+        proven.as_ref().or(unsaved.as_ref()).cloned()
+    }
+
+    /// Chooses the files that last succeeded on the whole rollout. If those have just failed, it chooses the ones that last
+    /// passed on this host, because old values can have become wrong.
+    async fn choose_rollback_files(&mut self) {
+        if self.recovery.proven.take().is_some() {
+            return;
+        }
+
+        self.recovery.proven = self
+            .load_good_files()
+            .await
+            .ok()
+            .and_then(FileSet::into_earlier);
+        if self.recovery.proven.is_some() {
+            self.log("returning to the files that last succeeded on the whole rollout");
+        }
     }
 
     /// Returns whether a file differs from the last good one.
     pub(super) async fn lacks_good_files(&self) -> bool {
         let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
-        let unsaved = self.recovery.unsaved.clone();
+        let unsaved = self.find_unsaved_files();
         let comparing = in_thread(move || {
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             let good = good.without_edited(&plan, &record);
@@ -199,7 +246,7 @@ impl Attempt {
     /// Restores the last good files, and runs no command.
     pub(super) async fn restore(&mut self) -> Result<(), ApplyError> {
         let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
-        let unsaved = self.recovery.unsaved.clone();
+        let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
             // A journal that a failed check has left would later overwrite the good files.
             restore_old_files(&plan)?;
@@ -239,12 +286,23 @@ impl Attempt {
         let mut activation = self.withdraw(terms, is_resumed).await?;
         if !is_resumed {
             self.recovery.has_run_rollback = false;
+            if terms.undoes_change {
+                self.choose_rollback_files().await;
+            }
             self.restore().await?;
         }
 
         let result = self.activate(&mut activation).await;
         self.recovery.has_run_rollback = result.is_err() && activation.is_after_command();
-        result.map(|()| self.record.end_command())
+        result?;
+
+        if let Some(proven) = self.recovery.proven.take() {
+            self.recovery.unsaved = Some(proven);
+            // The guard repeats a save that fails.
+            let _ = self.save_good_files().await;
+        }
+        self.record.end_command();
+        Ok(())
     }
 
     /// Runs the command and `verify` with the files that are in place.

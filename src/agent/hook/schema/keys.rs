@@ -96,7 +96,7 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         /services/NAME; [] for none (default: all that the host announces)."),
     default(State, "withdraw", Switch, "true", "Withdraw the services named in services before the command, and announce them \
         again after verify has passed."),
-    default(State, "show-output", Text, "root", "Users who see the output of a failed turn on other hosts: root, readers (of the \
+    default(State, "show-output", Text, "root", "Users who see the output of a failed step on other hosts: root, readers (of the \
         hook's keys) or none."),
     default(State, "follower", Switch, "true", "Without rollout, make turns, drains and reboots wait until this hook has applied \
         the announcements that it watches."),

@@ -46,10 +46,6 @@ impl TurnSettings {
     pub(crate) fn list_warnings(&self, has_rollout: bool, has_verify: bool) -> Vec<&'static str> {
         let mut warnings = Vec::new();
 
-        if self.services.is_some() && !has_rollout {
-            warnings
-                .push("`services` has no effect without `rollout`; add `rollout: {at-once: 1}`");
-        }
         if !self.withdraws && self.services.as_ref().is_none_or(Vec::is_empty) {
             warnings.push("`withdraw` has no effect, because only the services that `services` names are withdrawn");
         }
@@ -60,9 +56,6 @@ impl TurnSettings {
             warnings.push(
                 "`follower` has no effect, because a hook with `rollout` is never a follower",
             );
-        }
-        if self.show_output != ShowOutput::Root && !has_rollout {
-            warnings.push("`show-output` has no effect without `rollout`, because the output stays in this host's log");
         }
         warnings
     }

@@ -4,6 +4,7 @@
 //! touches a file; and it gives the turn back only after its disk says that the change is over.
 
 mod protocol;
+mod queries;
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -480,7 +481,7 @@ impl Machine {
             |view: &View| !is_current && target.is_none_or(|one| one.view.is_like(view));
         match (
             &self.progress,
-            self.save_error.as_ref().or(self.inability.as_ref()),
+            self.find_inability(),
             &self.error,
             &self.obstacle,
         ) {

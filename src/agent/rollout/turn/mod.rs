@@ -20,7 +20,7 @@ pub(crate) use self::inputs::{
 };
 use self::service::{ReturnProgress, TrackedService};
 use crate::fleet::rollout::coordinator::rules::Rule;
-use crate::fleet::rollout::{Response, Verdict, to_service_keys};
+use crate::fleet::rollout::{ListedBlocker, Response, Verdict, to_service_keys};
 
 /// The pause between two runs of `verify`, and between two attempts to confirm the turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
@@ -226,7 +226,7 @@ impl Turn {
 
         match (&response.verdict, &response.blocker) {
             (Verdict::Outdated, _) => {}
-            (Verdict::Wait(_), Some(blocker)) if blocker.kind == "new-leader" => {}
+            (Verdict::Wait(_), Some(blocker)) if blocker.kind == ListedBlocker::NEW_LEADER => {}
             (Verdict::Wait(_), Some(blocker)) => self.refusal = Some(blocker.reason.clone()),
             (Verdict::Wait(obstacle), None) => self.refusal = Some(obstacle.to_string()),
             (Verdict::Accepted, _) => {

@@ -1,6 +1,9 @@
 //! The engine of a hook by state: carries out what [`Machine`] decides, one action at a time. Nothing else changes its files or runs its command.
 
+mod cause;
 mod drift;
+mod edited_verify;
+mod progress;
 mod repair;
 mod show;
 mod turn;
@@ -12,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
+use self::cause::CauseContext;
+use self::edited_verify::EditedVerify;
 use self::turn::{ServiceLiveness, TurnContext};
 use super::apply::{ApplyError, Attempt};
 use super::drift::DriftDetector;
@@ -44,6 +49,8 @@ pub(super) struct Guard {
     /// None without `rollout`.
     registration: Option<Registration>,
     turn: TurnContext,
+    cause: CauseContext,
+    edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
     /// The last request for a confirmation, which a new rendering answers.
     probe: watch::Sender<u64>,
@@ -73,7 +80,7 @@ struct Passed {
 
 impl Guard {
     pub(super) fn new(
-        attempt: Attempt,
+        mut attempt: Attempt,
         notify: Rc<Notify>,
         claims: Rc<OnceCell<Vec<File>>>,
         registration: Option<Registration>,
@@ -86,6 +93,8 @@ impl Guard {
             began_without_files: attempt.plan.signature_of_files().contains(&None),
             owes_command: false,
             turn: TurnContext::new(&attempt.plan),
+            cause: CauseContext::new(),
+            edited_verify: EditedVerify::detect(&attempt.plan, &mut attempt.record),
             targets,
             probe,
             attempt,
@@ -101,6 +110,8 @@ impl Guard {
             shown: None,
             code: None,
         };
+
+        guard.restrict_last_failure();
         guard.machine.describe(guard.to_facts(), Instant::now());
         guard
     }
@@ -130,6 +141,18 @@ impl Guard {
             Box::pin(self.repair()).await;
             Box::pin(self.note_drift()).await;
             self.attempt.release_unless_pending();
+            Box::pin(self.report_lost_service()).await;
+
+            // Try an edited `verify` before any step says that the host is up to date.
+            let verify_due = self.find_verify_due();
+            if verify_due.is_some_and(|due| due <= Instant::now()) {
+                if *stage.borrow() >= Stage::Stopping {
+                    return self.code.unwrap_or(0);
+                }
+                Box::pin(self.try_edited_verify()).await;
+                continue;
+            }
+            self.note_passed_sources().await;
 
             let mut action = self.machine.next(Instant::now());
             if matches!(&action, Action::Send(request) if matches!(request.step, RolloutStep::Ask { .. }))
@@ -167,6 +190,7 @@ impl Guard {
                 Action::RollBack if !is_ending => Box::pin(self.roll_back()).await,
                 Action::Wait(until) if !is_ending => tokio::select! {
                     () = sleep_until(until) => {}
+                    () = sleep_until(verify_due) => {}
                     news = self.watch_turn() => match news {
                         Some(news) => self.machine.hear(news, Instant::now()),
                         None => self.machine.repeat(Instant::now()),
@@ -233,6 +257,10 @@ impl Guard {
             // It needs no permission, and applying a state that it has does nothing.
             Comparison::default()
         };
+
+        if is_current || has_passed {
+            self.cause.passed = Some(view.clone());
+        }
         if is_current && let Err(error) = self.attempt.adopt(prepared).await {
             self.print(&format!("warning: {error}"));
         }
@@ -270,6 +298,14 @@ impl Guard {
             return;
         };
         let digest = prepared.digest.clone();
+        let index = prepared.index;
+
+        // Keep the time of the first attempt, because systemd may refuse to start the service at a later one.
+        if !self.attempt.record.is_command_pending {
+            self.cause.since = status::now();
+        }
+        self.update_progress(|progress| progress.attempt = Some(index));
+
         self.begin();
         self.own_writes.send_replace(None);
         let is_guarded = self.attempt.plan.is_guarded();
@@ -281,10 +317,12 @@ impl Guard {
         let written = has_written.then(|| self.attempt.plan.signature_of_files());
         self.own_writes
             .send_replace(Some(written.unwrap_or_default()));
+
         let outcome = match result {
             Ok(has_acted) => {
                 if is_guarded {
                     self.keep_passed(Some(digest));
+                    self.accept_verify().await;
                 }
                 self.update(|status| {
                     if has_acted || status.failing.is_some() {
@@ -304,8 +342,10 @@ impl Guard {
                 }
                 Outcome::Postponed(self.fail(&error))
             }
-            Err(error) => self.fail_change(&error),
+            Err(error) => self.fail_change(&error).await,
         };
+
+        self.end_attempt(index, &outcome);
         self.update(|status| status.running_since = None);
         self.machine.applied(outcome, Instant::now());
         if is_guarded {
@@ -313,11 +353,14 @@ impl Guard {
         }
     }
 
-    fn fail_change(&mut self, error: &ApplyError) -> Outcome {
+    async fn fail_change(&mut self, error: &ApplyError) -> Outcome {
         if self.attempt.plan.stops && !matches!(error, ApplyError::Held(_)) {
             self.code = Some(error.code());
         }
-        self.turn.failure = Some(error.explain(&self.attempt.output));
+
+        self.turn.failure = Some(self.report_error(error).await);
+        self.cause.is_host_at_fault = error.is_of_disk() || matches!(error, ApplyError::Held(_));
+
         let reason = self.fail(error);
         if self.attempt.record.is_command_pending {
             return Outcome::Failed(reason);
@@ -335,7 +378,9 @@ impl Guard {
         let result = if self.claims.get().is_none() {
             Err(String::from("another hook writes its files"))
         } else {
-            match self.attempt.roll_back(&self.to_terms()).await {
+            let mut terms = self.to_terms();
+            terms.undoes_change = true;
+            match self.attempt.roll_back(&terms).await {
                 Err(error) if error.is_shutdown() => return self.interrupt(),
                 result => result.map_err(|error| self.fail(&error)),
             }

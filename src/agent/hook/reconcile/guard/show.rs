@@ -9,7 +9,10 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle};
 impl Guard {
     /// Reports the status of the machine.
     pub(super) fn show(&mut self, is_asking: bool) {
-        let now = self.machine.status();
+        let now = match (self.machine.status(), self.find_verify_failure()) {
+            (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
+            (status, _) => status,
+        };
         let wait_before = self.read_wait();
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
@@ -60,7 +63,8 @@ impl Guard {
             }
         });
 
-        if now == Status::UpToDate {
+        self.show_progress();
+        if self.machine.status() == Status::UpToDate {
             self.confirm_applied();
         }
 

@@ -13,15 +13,14 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::prepare::{Prepared, SourceCheck, look_up_host, prepare};
 use crate::agent::hook::reconcile::registration::{REQUEST_TIMEOUT, Registration};
 use crate::agent::hook::reconcile::rewind::read_past;
-use crate::agent::hook::schema::turn::ShowOutput;
 use crate::agent::rollout::Status;
 use crate::agent::services::{
     list_announced, list_reported, read_complete_report, warn_of_unknown_names,
 };
 use crate::client::Fault;
 use crate::client::report::read_own_report;
-use crate::fleet::report::StepOutput;
-use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews, View};
+use crate::fleet::report::StepFailure;
+use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
 
 /// The longest wait for a response that delays a rollback.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -56,7 +55,7 @@ pub(super) struct TurnContext {
     pub(super) liveness: ServiceLiveness,
     surveyed_at: Option<Instant>,
     /// The step at which the last change has failed, and its output.
-    pub(super) failure: Option<(&'static str, String)>,
+    pub(super) failure: Option<StepFailure>,
     /// Whether `verify` failed already before the last change, on a host that had lost some of its services.
     was_failing: Option<bool>,
     /// The halted rendering, while a new host applies the last state that passed instead.
@@ -113,6 +112,9 @@ impl Guard {
                 .news()
                 .and_then(|news| news.terms.clone())
                 .unwrap_or_default(),
+            proven: self.machine.news().and_then(|news| news.proven.clone()),
+            undoes_change: false,
+            skips_verify: self.find_verify_failure().is_some(),
             confirmation: None,
             hold: Duration::ZERO,
             is_exclusive: has_rule,
@@ -122,6 +124,7 @@ impl Guard {
 
     /// Notes the services that must return after a change, and returns its terms.
     pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
+        self.probe_edited_verify().await;
         let terms = self.to_terms();
 
         let mut default_hold = Duration::ZERO;
@@ -152,6 +155,7 @@ impl Guard {
             .map(|registration| registration.group.clone());
         Ok(TrialTerms {
             is_rollback: false,
+            skips_verify: false,
             hold: self.attempt.plan.hook.healthy_for.unwrap_or(default_hold),
             confirmation: group.zip(self.machine.to_confirmation()),
             ..terms
@@ -245,6 +249,12 @@ impl Guard {
         else {
             return std::future::pending().await;
         };
+
+        // Keep the digest out of the URL, where a proxy may log it.
+        let known = &TurnNews {
+            proven: None,
+            ..known.clone()
+        };
         loop {
             let earliest = Instant::now() + WATCH_PAUSE;
             let watching = self
@@ -273,7 +283,15 @@ impl Guard {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|one| one.key).collect();
             }
-            RolloutStep::Failed { view, .. } => self.describe_failure(view, facts),
+            RolloutStep::Failed { .. } => self.describe_failure(facts),
+            RolloutStep::Applied { view }
+                if self.find_verify_failure().is_some() && self.machine.news().is_some() =>
+            {
+                request.step = RolloutStep::Unable {
+                    view: view.clone(),
+                    reason: String::from("its edited verify fails; correct its hook file"),
+                };
+            }
             RolloutStep::Applied { view }
                 if self.turn.sources.is_outdated
                     && !facts.has_held
@@ -308,27 +326,14 @@ impl Guard {
         }
     }
 
-    /// Adds the details of the last failure to a step, and its output to the report of this host.
-    fn describe_failure(&self, view: &View, facts: &mut HookFacts) {
+    /// Adds the details of the last failure to a step.
+    fn describe_failure(&self, facts: &mut HookFacts) {
         // A restarted hook no longer has them, so the cluster keeps those that it was sent before.
-        let Some((step, text)) = &self.turn.failure else {
-            return;
-        };
-
-        let audience = self.attempt.plan.hook.turn.show_output;
-        let mut output = StepOutput {
-            state: view.state.clone(),
-            text: String::new(),
-            is_for_readers: audience == ShowOutput::Readers,
-        };
-        if audience != ShowOutput::Nobody {
-            output.text.clone_from(text);
+        if let Some(failure) = &self.turn.failure {
+            facts.failed_step.clone_from(&failure.step);
+            facts.was_failing = self.turn.was_failing;
+            facts.step_output = Some(failure.output.clone());
         }
-
-        facts.failed_step = String::from(*step);
-        facts.was_failing = self.turn.was_failing;
-        facts.step_output = Some(output.clone());
-        self.update(|status| status.output = Some(output));
     }
 
     async fn send(&mut self, request: &Request) {

@@ -1,0 +1,107 @@
+//! The hook's progress with the changes of its keys, from which the coordinator decides their outcomes.
+
+use super::Guard;
+use crate::agent::rollout::{Outcome, Status};
+use crate::fleet::rollout::progress::{HookFailure, HookProgress};
+
+impl Guard {
+    /// Reports the progress between two actions.
+    pub(super) fn show_progress(&self) {
+        let record = &self.attempt.record;
+        let present = &self.turn.sources.digest;
+        let is_edited = match &record.sources {
+            Some(passed) => !present.is_empty() && passed != present,
+            None => record.has_never_passed(),
+        };
+
+        // A fault of the host says nothing about the keys.
+        let mut failure = self.find_failure();
+        let mut inability = self.machine.find_inability().cloned();
+        if self.cause.is_host_at_fault
+            && let Some(failure) = failure.take()
+        {
+            inability = Some(failure.reason);
+        }
+
+        let is_up_to_date = self.machine.status() == Status::UpToDate;
+        self.update_progress(|progress| {
+            progress.attempt = None;
+            progress.is_edited = is_edited;
+            progress.inability = inability;
+            if progress.applied == 0 {
+                progress.applied = self.find_saved_index().unwrap_or(0);
+            }
+
+            if let Some(mut failure) = failure {
+                if let Some(earlier) = &progress.failure {
+                    failure.first_index = failure.first_index.min(earlier.first_index);
+                }
+                progress.failure = Some(failure);
+            } else if is_up_to_date && let Some(prepared) = &self.prepared {
+                progress.applied = prepared.index;
+                progress.failure = None;
+            }
+        });
+    }
+
+    /// Reports the end of an attempt with the keys of an index. The next one may begin before the hook is ever up to date.
+    pub(super) fn end_attempt(&self, index: u64, outcome: &Outcome) {
+        self.update_progress(|progress| match outcome {
+            Outcome::Passed => {
+                progress.applied = index;
+                progress.failure = None;
+            }
+            Outcome::Untouched(_) | Outcome::Failed(_) | Outcome::Superseded => {
+                progress.abandoned = Some(index)
+            }
+            Outcome::Unable(_) | Outcome::Postponed(_) => {}
+        });
+    }
+
+    /// Records that the hook's present file and templates have passed, if they have.
+    pub(super) async fn note_passed_sources(&mut self) {
+        let present = &self.turn.sources.digest;
+        let has_passed = self.machine.is_current() && self.edited_verify.is_none() && !self.is_held;
+
+        if has_passed && self.attempt.record.sources.as_ref() != Some(present) {
+            self.attempt.record.sources = Some(present.clone());
+            // Ignore an error, because the next save includes the digest.
+            let _ = self.attempt.save().await;
+        }
+    }
+
+    pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {
+        self.update(|status| {
+            if let Some(progress) = &mut status.progress {
+                change(progress);
+            }
+        });
+    }
+
+    /// Returns the index that had passed before this process started, unless it is from another cluster or a lost history.
+    fn find_saved_index(&self) -> Option<u64> {
+        let record = &self.attempt.record;
+        let is_same_cluster = record.cluster == self.attempt.client.cluster_id();
+        let is_past = record.index <= self.prepared.as_ref()?.index;
+        (is_same_cluster && is_past).then_some(record.index)
+    }
+
+    fn find_failure(&self) -> Option<HookFailure> {
+        if self.machine.is_current() {
+            let index = self.prepared.as_ref()?.index;
+            return Some(HookFailure {
+                first_index: index,
+                index,
+                reason: self.find_verify_failure()?.clone(),
+                is_rolling_back: false,
+            });
+        }
+
+        // Leave out the message that a template has passed to `fail`, because it may quote a value.
+        let mut failure = self.machine.find_failure()?;
+        if failure.reason.starts_with("template: ") {
+            failure.reason = String::from("template not rendered");
+        }
+        Some(failure)
+    }
+}

@@ -1,0 +1,566 @@
+//! The status of hooks: one set of numbers for systemd, `etcdctl hook status`, and any other reader of the status
+//! files. Pure, except for [`read_all`].
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::path::Path;
+
+pub(crate) use self::report::to_items;
+use crate::fleet::report::inputs::TemplateInputs;
+use crate::fleet::report::{
+    FollowerFacts, NOT_RUNNING, Notices, StepFailure, UP_TO_DATE, is_control,
+};
+use crate::fleet::rollout::progress::HookProgress;
+use crate::plural::counted;
+use serde::{Deserialize, Serialize};
+
+/// The extension of a status file.
+pub(super) const EXTENSION: &str = ".status";
+
+/// The number of hooks that a summary names; it counts the others.
+const NAMED_MAX: usize = 4;
+
+/// The seconds that a hook may take to reach its keys before that is a problem.
+const STARTING_FOR: u64 = 10;
+
+/// Statuses by the names of their hooks.
+pub(crate) type Statuses = BTreeMap<String, HookStatus>;
+
+/// The status of one hook. Times are in seconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HookStatus {
+    /// The key it watches.
+    pub(crate) key: String,
+    /// The labels of the keys that hold its templates.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) source_keys: Vec<String>,
+    /// The inputs of its templates, for the report of this host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) inputs: Option<TemplateInputs>,
+    /// When it was started or reloaded. Earlier releases did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) started_at: Option<u64>,
+    /// The index up to which changes are handled; none before the cluster was reached.
+    pub(crate) index: Option<u64>,
+    /// Whether the keys are not being watched, so that changes may be unknown.
+    pub(crate) is_cut_off: bool,
+    /// The error that keeps it from its keys.
+    pub(crate) cut_off_by: Option<String>,
+    /// When that error began.
+    #[serde(skip)]
+    pub(crate) cut_off_since: Option<u64>,
+    /// The warning that its user may read only a part of its keys.
+    pub(crate) unreadable: Option<String>,
+    /// The warning that it has no keys, while the other keyspace or spelling has some.
+    pub(crate) elsewhere: Option<String>,
+    /// The warnings about the names in `services` that matched nothing in its last turn.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unknown_services: Vec<String>,
+    /// The number of its v3 keys that it leaves out because of their names.
+    pub(crate) omitted_keys: usize,
+    /// When the command that has run longest was started; none if no command runs.
+    pub(crate) running_since: Option<u64>,
+    /// Whether a rendering has been slow, and none has succeeded since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) awaits_rendering: bool,
+    /// The failure of the last attempt; none if it succeeded.
+    pub(crate) failing: Option<Failing>,
+    /// The reason why it does not follow a new cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held: Option<Hold>,
+    /// The cause of the failure after which it has returned to its last good files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rolled_back: Option<String>,
+    /// The failure on another host for which it does not apply the present state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) halted: Option<String>,
+    /// The reason why it does not have its turn yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) queued: Option<String>,
+    /// Whether it was stopped by a failure (`on-failure: stop`).
+    pub(crate) stopped: bool,
+    /// The number of attempts that succeeded since the process was started.
+    pub(crate) successes: u64,
+    /// The number of attempts that failed since the process was started.
+    pub(crate) failures: u64,
+    /// When an attempt succeeded last.
+    pub(crate) succeeded_at: Option<u64>,
+    /// The process that runs the hook, and when it was started, in the kernel's unit.
+    pub(crate) process: Option<(u32, u64)>,
+    /// Whether that process has not been stopped, so that its end is a fault. Earlier releases did not record it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) should_run: bool,
+    /// Whether this process holds the lock of the hook's state file, and so owns the status file.
+    #[serde(skip)]
+    pub(crate) has_lock: bool,
+    /// Its keys and its progress, if announcers wait for it. [`HookStatus::to_follower`] adds whether it is failing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) follower: Option<FollowerFacts>,
+    /// The keys and the progress of a state hook. [`HookStatus::to_progress`] adds the obstacles that its guard does not know.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) progress: Option<HookProgress>,
+    /// Its last failure, with the output. It is not in the status file, which all users can read.
+    #[serde(skip)]
+    pub(crate) failure: Option<StepFailure>,
+    #[serde(flatten)]
+    pub(crate) notices: Notices,
+}
+
+/// The reason why a hook does not follow its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hold {
+    /// The id of the cluster; empty if the server has none.
+    pub(super) cluster: String,
+    /// The number of keys that were looked for, and of those that are missing; 0 if the keys were not recorded.
+    pub(super) expected: usize,
+    pub(super) missing: usize,
+    /// One of the missing keys, for the log: all users can read the status.
+    #[serde(skip)]
+    pub(super) example: Option<String>,
+}
+
+/// Consecutive failed attempts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Failing {
+    /// The reason in a few words.
+    pub(crate) cause: String,
+    /// The number of attempts that failed in a row.
+    pub(crate) tries: u64,
+    /// When the first of them failed.
+    pub(crate) since: u64,
+    /// Whether the keys or the hook file have failed in a rollout, whose record then has the cause too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_in_rollout: bool,
+}
+
+/// The present state of a hook.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    /// No process runs it.
+    NotRunning,
+    /// It cannot reach or read its keys, or has not yet.
+    Waiting,
+    /// It changes nothing, because a new cluster lacks its keys.
+    Held,
+    /// Its last attempt failed.
+    Failing,
+    /// A failure has stopped it.
+    Stopped,
+    /// It has its last good files, because the present state has failed.
+    RolledBack,
+    /// It keeps its files, because the present state has failed on another host.
+    Halted,
+    /// It waits for its turn in a rollout.
+    Queued,
+    /// A command runs, or its templates are being rendered.
+    Running,
+    /// Nothing is to be done for the part of its keys that it may read.
+    Partial,
+    /// Nothing is to be done.
+    UpToDate,
+}
+
+impl Condition {
+    /// Its name.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::NotRunning => NOT_RUNNING,
+            Self::Waiting => "waiting for the cluster",
+            Self::Held => "held",
+            Self::Failing => "failing",
+            Self::Stopped => "stopped",
+            Self::RolledBack => "rolled back",
+            Self::Halted => "halted",
+            Self::Queued => "waiting for its turn",
+            Self::Running => "running",
+            Self::Partial => "partly up to date",
+            Self::UpToDate => UP_TO_DATE,
+        }
+    }
+}
+
+impl HookStatus {
+    /// Returns the state of the hook.
+    pub(crate) fn condition(&self) -> Condition {
+        match self {
+            Self { process: None, .. } => Condition::NotRunning,
+            Self { stopped: true, .. } => Condition::Stopped,
+            Self { held: Some(_), .. } => Condition::Held,
+            Self {
+                failing: Some(_), ..
+            } => Condition::Failing,
+            Self {
+                rolled_back: Some(_),
+                ..
+            } => Condition::RolledBack,
+            Self {
+                halted: Some(_),
+                is_cut_off: false,
+                ..
+            } => Condition::Halted,
+            Self {
+                queued: Some(_),
+                is_cut_off: false,
+                ..
+            } => Condition::Queued,
+            Self {
+                running_since: Some(_),
+                ..
+            }
+            | Self {
+                awaits_rendering: true,
+                is_cut_off: false,
+                ..
+            } => Condition::Running,
+            Self { index: None, .. }
+            | Self {
+                is_cut_off: true, ..
+            } => Condition::Waiting,
+            Self {
+                unreadable: Some(_),
+                ..
+            } => Condition::Partial,
+            _ => Condition::UpToDate,
+        }
+    }
+
+    /// Returns whether only a rendering keeps it from being up to date.
+    fn is_rendering(&self) -> bool {
+        self.condition() == Condition::Running && self.running_since.is_none()
+    }
+
+    /// Returns whether it has just been started, and waits for its keys without an error.
+    pub(crate) fn is_starting(&self, now: u64) -> bool {
+        let age = self.started_at.and_then(|start| now.checked_sub(start));
+        self.condition() == Condition::Waiting
+            && self.cut_off_by.is_none()
+            && age.is_some_and(|age| age < STARTING_FOR)
+    }
+
+    /// Returns whether its process was killed, has crashed, or has ended with an error.
+    pub(crate) fn is_dead(&self) -> bool {
+        self.should_run && self.process.is_none()
+    }
+
+    /// Returns whether a process other than this one has written it, and still runs.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.process.is_some_and(|(id, _)| id != std::process::id())
+    }
+
+    /// Records that the keys cannot be reached or read. Returns whether they could until now.
+    pub(super) fn block(&mut self, cause: &str) -> bool {
+        self.is_cut_off = true;
+        self.cut_off_since.get_or_insert_with(now);
+        self.cut_off_by.replace(cause.to_owned()).is_none()
+    }
+
+    /// Records that the keys are being watched. Returns whether an error prevented that until now.
+    pub(super) fn unblock(&mut self) -> bool {
+        self.is_cut_off = false;
+        self.cut_off_since = None;
+        self.cut_off_by.take().is_some()
+    }
+
+    /// A command or an attempt has succeeded.
+    pub(super) fn succeed(&mut self, now: u64) {
+        self.successes += 1;
+        self.succeeded_at = Some(now);
+        self.failing = None;
+    }
+
+    /// A command or an attempt has failed.
+    pub(super) fn fail(&mut self, cause: String, now: u64) {
+        self.failures += 1;
+        let before = self.failing.take();
+        let (tries, since) = before.map_or((0, now), |before| (before.tries, before.since));
+        let tries = tries + 1;
+        self.failing = Some(Failing {
+            cause,
+            tries,
+            since,
+            is_in_rollout: false,
+        });
+    }
+
+    /// Returns the reason why a guarded hook keeps files that are out of date.
+    fn describe_delay(&self) -> Option<String> {
+        let reasons = [&self.rolled_back, &self.halted, &self.queued];
+        reasons.into_iter().find_map(Option::clone)
+    }
+
+    /// Returns the causes and times that explain its condition.
+    pub(crate) fn detail(&self, now: u64) -> String {
+        let mut parts = Vec::from_iter(self.cut_off_by.clone());
+        parts.extend(self.held.as_ref().map(Hold::describe));
+        if let Some(failing) = &self.failing {
+            parts.push(failing.to_string());
+        }
+        parts.extend(self.describe_delay());
+        if self.is_rendering() {
+            parts.push(String::from("rendering"));
+        }
+        if let Some(since) = self.running_since {
+            parts.push(format!("running {} s", now.saturating_sub(since)));
+        }
+        parts.extend(self.unreadable.clone());
+        parts.extend(
+            self.elsewhere
+                .iter()
+                .chain(&self.unknown_services)
+                .map(|text| format!("warning: {text}")),
+        );
+        if self.omitted_keys > 0 {
+            parts.push(counted(self.omitted_keys, "key omitted", "keys omitted"));
+        }
+        parts.join(", ")
+    }
+}
+
+impl Hold {
+    /// Returns the cause and the remedies.
+    pub(super) fn describe(&self) -> String {
+        let Self {
+            cluster,
+            expected,
+            missing,
+            ..
+        } = self;
+        let keys = if missing == expected {
+            String::from("the keys")
+        } else {
+            format!("{missing} of the {expected} keys")
+        };
+        format!(
+            "the new cluster {cluster} lacks {keys} that the hook has rendered; restore a backup, or run etcdctl hook accept to go on without them"
+        )
+    }
+}
+
+impl std::fmt::Display for Failing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}, {}", self.cause, counted(self.tries, "try", "tries"))
+    }
+}
+
+/// Returns a line for each template warning and each drifted file of the hooks.
+pub(crate) fn list_notices(hooks: &Statuses) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (name, hook) in hooks {
+        for notice in hook.notices.describe(jiff::Timestamp::now()) {
+            lines.push(format!("hook {name}: {notice}").replace(is_control, " "));
+        }
+    }
+    lines
+}
+
+/// One line about all hooks, such as `2 failing (proxy: exit 1, 3 tries; motd: exit 2, 1 try), 1 running 40 s`.
+pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
+    let mut parts = Vec::new();
+    for condition in [
+        Condition::Held,
+        Condition::Failing,
+        Condition::Stopped,
+        Condition::RolledBack,
+        Condition::Halted,
+        Condition::Queued,
+    ] {
+        let such: Vec<_> = hooks
+            .iter()
+            .filter(|(_, hook)| hook.condition() == condition)
+            .collect();
+        if such.is_empty() {
+            continue;
+        }
+        let mut part = format!("{} {} (", such.len(), condition.name());
+        for (index, (name, hook)) in such.iter().take(NAMED_MAX).enumerate() {
+            let separator = if index == 0 { "" } else { "; " };
+            let cause = hook.held.as_ref().map(Hold::describe);
+            let cause = cause.or_else(|| hook.failing.as_ref().map(Failing::to_string));
+            let cause = cause.or_else(|| hook.describe_delay());
+            // Writing to a string cannot fail.
+            let _ = write!(part, "{separator}{name}: {}", cause.unwrap_or_default());
+        }
+        part.push_str(if such.len() > NAMED_MAX {
+            "; ...)"
+        } else {
+            ")"
+        });
+        parts.push(part);
+    }
+    let live = hooks.values().filter(|hook| hook.process.is_some());
+    let running: Vec<u64> = live.filter_map(|hook| hook.running_since).collect();
+    if let Some(oldest) = running.iter().min() {
+        let seconds = now.saturating_sub(*oldest);
+        parts.push(format!("{} running {seconds} s", running.len()));
+    }
+
+    let rendering = hooks.values().filter(|hook| hook.is_rendering()).count();
+    if rendering > 0 {
+        parts.push(format!("{rendering} rendering"));
+    }
+
+    for condition in [
+        Condition::Waiting,
+        Condition::NotRunning,
+        Condition::Partial,
+        Condition::UpToDate,
+    ] {
+        let mut such = hooks.values().filter(|hook| hook.condition() == condition);
+        let count = such.clone().count();
+        if count > 0 {
+            let cause = such.find_map(|hook| Some(format!(" ({})", hook.cut_off_by.as_ref()?)));
+            parts.push(format!(
+                "{count} {}{}",
+                condition.name(),
+                cause.unwrap_or_default()
+            ));
+        }
+    }
+    let mut misled = hooks
+        .iter()
+        .filter(|(_, hook)| hook.process.is_some() && hook.elsewhere.is_some());
+    if let Some((name, _)) = misled.next() {
+        let count = misled.count() + 1;
+        let more = if count > 1 { ", ..." } else { "" };
+        parts.push(format!(
+            "{count} with keys only in another keyspace or spelling ({name}{more})"
+        ));
+    }
+    parts.join(", ")
+}
+
+/// The statuses that the hooks of a state directory have written. One whose process has ended is not running.
+///
+/// # Errors
+///
+/// The system's error if the directory cannot be read.
+pub(crate) fn read_all(directory: &Path) -> std::io::Result<Statuses> {
+    let mut hooks = Statuses::new();
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        let file = entry.file_name();
+        let Some(name) = file.to_str().and_then(|file| file.strip_suffix(EXTENSION)) else {
+            continue;
+        };
+        if let Some(status) = read(&entry.path()) {
+            hooks.insert(String::from(name), status);
+        }
+    }
+    Ok(hooks)
+}
+
+/// Reads a status file. It has no process if that has ended.
+pub(super) fn read(path: &Path) -> Option<HookStatus> {
+    let mut status: HookStatus = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    status
+        .process
+        .take_if(|(id, started)| started_at(*id) != Some(*started));
+    Some(status)
+}
+
+/// When a process was started, in the kernel's unit; none if it does not exist.
+pub(super) fn started_at(process: u32) -> Option<u64> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
+    // The name of the program, in parentheses, may have spaces; the 20th field after it is the time.
+    let (_, rest) = stat.rsplit_once(") ")?;
+    rest.split(' ').nth(19)?.parse().ok()
+}
+
+/// The present time.
+pub(crate) fn now() -> u64 {
+    let since = std::time::UNIX_EPOCH.elapsed();
+    since.map_or(0, |since| since.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hook(change: impl FnOnce(&mut HookStatus)) -> HookStatus {
+        let mut hook = HookStatus {
+            index: Some(7),
+            process: Some((1, 1)),
+            ..HookStatus::default()
+        };
+        change(&mut hook);
+        hook
+    }
+
+    #[test]
+    fn the_summary_counts_and_names() {
+        let proxy = hook(|hook| (0..3).for_each(|_| hook.fail(String::from("exit 1"), 90)));
+        let motd = hook(|hook| hook.fail(String::from("exit 2"), 90));
+        let slow = hook(|hook| hook.running_since = Some(60));
+        let mut hooks = Statuses::from([
+            (String::from("proxy"), proxy.clone()),
+            (String::from("motd"), motd),
+            (String::from("slow"), slow),
+        ]);
+        assert_eq!(
+            summarize(&hooks, 100),
+            "2 failing (motd: exit 2, 1 try; proxy: exit 1, 3 tries), 1 running 40 s"
+        );
+        hooks.clear();
+        hooks.insert(String::from("a"), hook(|hook| hook.succeed(1)));
+        hooks.insert(String::from("b"), hook(|hook| hook.index = None));
+        hooks.insert(String::from("c"), hook(|hook| hook.process = None));
+        hooks.insert(String::from("d"), hook(|hook| hook.is_cut_off = true));
+        assert_eq!(
+            summarize(&hooks, 9),
+            "2 waiting for the cluster, 1 not running, 1 up to date"
+        );
+        let stopped = HookStatus {
+            stopped: true,
+            ..proxy
+        };
+        let hooks = Statuses::from([(String::from("x"), stopped)]);
+        assert_eq!(summarize(&hooks, 9), "1 stopped (x: exit 1, 3 tries)");
+    }
+
+    #[test]
+    fn a_start_ends_with_an_error_or_after_ten_seconds() {
+        let mut status = hook(|hook| (hook.index, hook.started_at) = (None, Some(100)));
+        let seen = [99, 100, 109, 110].map(|now| status.is_starting(now));
+        assert_eq!(seen, [false, true, true, false]);
+        status.block("connection refused");
+        assert!(!status.is_starting(100));
+    }
+
+    #[test]
+    fn a_follower_is_failing_after_ten_seconds_without_its_keys() {
+        let mut status = hook(|hook| hook.follower = Some(FollowerFacts::default()));
+        status.cut_off_since = Some(100);
+
+        let is_failing = |now| status.to_follower(now).expect("a follower").is_failing;
+        assert_eq!([109, 110].map(is_failing), [false, true]);
+    }
+
+    #[test]
+    fn a_success_ends_a_failure() {
+        let mut status = hook(|hook| hook.fail(String::from("exit 1"), 90));
+        assert_eq!(status.condition(), Condition::Failing);
+        status.succeed(95);
+        assert_eq!(status.condition(), Condition::UpToDate);
+        assert_eq!((status.successes, status.failures), (1, 1));
+    }
+
+    #[test]
+    fn status_files_of_ended_processes_are_not_running() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let id = std::process::id();
+        let started = started_at(id).expect("this process");
+        for (name, process) in [("here", (id, started)), ("ended", (id, started + 1))] {
+            let status = hook(|hook| hook.process = Some(process));
+            let text = serde_json::to_string(&status).expect("JSON");
+            std::fs::write(directory.path().join(format!("{name}.status")), text).expect("written");
+        }
+        std::fs::write(directory.path().join("damaged.status"), "{").expect("written");
+        let hooks = read_all(directory.path()).expect("read");
+        assert_eq!(hooks["here"].condition(), Condition::UpToDate);
+        assert_eq!(hooks["ended"].condition(), Condition::NotRunning);
+        assert_eq!(hooks.len(), 2);
+    }
+}

@@ -1,0 +1,97 @@
+//! The statuses of hooks as their host reports them.
+
+use super::{Condition, HookStatus, Statuses, now};
+use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
+use crate::fleet::rollout::progress::HookProgress;
+
+/// The seconds without its keys after which a hook cannot apply changes. A change of the leader takes less.
+const CUT_OFF_MAX: u64 = 10;
+
+/// Returns the hooks for the report of this host.
+pub(crate) fn to_items(hooks: &Statuses) -> Items {
+    let to_item = |(name, hook): (&String, &HookStatus)| {
+        let condition = hook.condition();
+        let least = if hook.elsewhere.is_some() || !hook.unknown_services.is_empty() {
+            Level::Warning
+        } else {
+            Level::Ok
+        };
+        let item = if hook.is_dead() {
+            Item::new(name, DEAD, Level::Problem)
+        } else if hook.is_starting(now()) {
+            Item::new(name, condition.name(), Level::Warning)
+        } else {
+            Item::new(name, condition.name(), condition.level().max(least))
+        };
+
+        Item {
+            index: hook.index,
+            follower: hook.to_follower(now()),
+            progress: hook.to_progress(now()),
+            failure: hook.failure.clone(),
+            notices: hook.notices.clone(),
+            source_keys: hook.source_keys.clone(),
+            inputs: hook.inputs.clone(),
+            ..item.with_key(&hook.key).with_detail(hook.detail(now()))
+        }
+    };
+
+    Items {
+        hooks: hooks.iter().map(to_item).collect(),
+        ..Items::default()
+    }
+}
+
+impl HookStatus {
+    /// Returns what announcers need to know about it; none if it is no follower, or was stopped deliberately.
+    pub(in crate::agent::hook) fn to_follower(&self, now: u64) -> Option<FollowerFacts> {
+        let facts = self.follower.clone()?;
+        if self.process.is_none() && !self.should_run {
+            return None;
+        }
+
+        let has_failed = matches!(
+            self.condition(),
+            Condition::Held | Condition::Failing | Condition::Stopped | Condition::RolledBack
+        );
+        Some(FollowerFacts {
+            is_failing: self.is_dead() || has_failed || self.has_lost_keys(now),
+            ..facts
+        })
+    }
+
+    /// Returns the progress of a state hook, with any reason why it cannot try a change.
+    fn to_progress(&self, now: u64) -> Option<HookProgress> {
+        let mut progress = self.progress.clone()?;
+        let condition = self.condition();
+
+        if matches!(
+            condition,
+            Condition::NotRunning | Condition::Held | Condition::Stopped
+        ) {
+            progress.attempt = None;
+            progress.inability = Some(condition.name().to_owned());
+        } else if self.has_lost_keys(now) {
+            progress.inability.clone_from(&self.cut_off_by);
+        }
+        Some(progress)
+    }
+
+    fn has_lost_keys(&self, now: u64) -> bool {
+        self.cut_off_since
+            .is_some_and(|since| now >= since + CUT_OFF_MAX)
+    }
+}
+
+impl Condition {
+    /// Returns its severity in the report of this host.
+    fn level(self) -> Level {
+        match self {
+            Self::Waiting | Self::Held | Self::Failing | Self::Stopped | Self::RolledBack => {
+                Level::Problem
+            }
+            Self::NotRunning | Self::Partial | Self::Halted => Level::Warning,
+            Self::Running | Self::Queued | Self::UpToDate => Level::Ok,
+        }
+    }
+}

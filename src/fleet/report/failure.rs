@@ -1,0 +1,71 @@
+//! The last failure of a hook, as its host reports it and as the API shows it.
+
+use serde::{Deserialize, Serialize};
+
+use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, StepOutput, clean, format_time};
+use crate::api::Api;
+use crate::escape::escape_controls;
+use crate::fleet::rollout::OUTPUT_BYTES_MAX;
+
+/// The largest length of the journal lines of one failure.
+pub(crate) const JOURNAL_BYTES_MAX: usize = 4096;
+
+/// The last failure of a hook. It outlasts the repair, because people look for the cause afterwards.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct StepFailure {
+    pub(crate) step: String,
+    pub(crate) reason: String,
+    /// Seconds since 1970.
+    pub(crate) time: u64,
+    /// The index or revision of the keys.
+    pub(crate) index: u64,
+    pub(crate) api: Api,
+    /// The keys that the hook had then, which decide who may read the output.
+    pub(crate) keys: Vec<String>,
+    pub(crate) output: StepOutput,
+}
+
+/// A failure, with as much of its output as the caller may read.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListedFailure {
+    pub(crate) hook: String,
+    pub(crate) step: String,
+    pub(crate) reason: String,
+    pub(crate) time: u64,
+    pub(crate) index: u64,
+    /// The last lines of the step, followed by those from the journal.
+    pub(crate) output: Option<String>,
+    pub(crate) is_output_withheld: bool,
+}
+
+impl StepFailure {
+    /// Limits the texts. The keys stay whole, because a shortened one could widen the audience.
+    pub(super) fn bound(&mut self) {
+        clean(&mut self.step, NAME_BYTES_MAX);
+        clean(&mut self.reason, DETAIL_BYTES_MAX);
+        bound_output(&mut self.output);
+    }
+}
+
+impl ListedFailure {
+    /// Returns the time, the step and the reason.
+    pub(crate) fn summarize(&self) -> String {
+        let time = format_time(self.time);
+        format!("at {time}, in the step {}: {}", self.step, self.reason)
+    }
+}
+
+/// Escapes the control characters of an output, and keeps only the end of a long one.
+pub(crate) fn bound_output(output: &mut StepOutput) {
+    clean(&mut output.state, NAME_BYTES_MAX);
+    keep_end(&mut output.text, OUTPUT_BYTES_MAX);
+    keep_end(&mut output.journal, JOURNAL_BYTES_MAX);
+}
+
+fn keep_end(text: &mut String, bytes_max: usize) {
+    let escaped = escape_controls(text);
+    let start = escaped.ceil_char_boundary(escaped.len().saturating_sub(bytes_max));
+    *text = escaped[start..].to_owned();
+}

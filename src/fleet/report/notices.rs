@@ -1,0 +1,87 @@
+//! The findings of a hook that leave its state as it is: warnings of its templates, and files that other programs have changed.
+
+use std::ops::Not;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
+
+/// The largest number of warnings, and of changed files, in the report of one hook.
+const NOTICES_MAX: usize = 8;
+
+/// The seconds for which a file that was restored remains a warning.
+const DRIFT_WARNS_FOR: i64 = 24 * 3600;
+
+/// The notices of one hook. They contain no values of keys, and change no exit status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Notices {
+    /// The warnings of the last rendering.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
+    /// The last foreign change of each file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) drift: Vec<Drift>,
+}
+
+/// A change or removal of a rendered file by another program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Drift {
+    pub(crate) path: String,
+    /// Seconds since 1970.
+    pub(crate) time: u64,
+    /// Whether the hook has written the file again since.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_restored: bool,
+}
+
+impl Notices {
+    /// Returns a line for each notice, except for files that were restored long ago.
+    pub(crate) fn describe(&self, now: Timestamp) -> Vec<String> {
+        let drift = self.drift.iter().filter(|drift| drift.is_notable(now));
+
+        let mut lines = self.warnings.clone();
+        lines.extend(drift.map(Drift::describe));
+        lines
+    }
+
+    /// Limits the number and the length of the texts, and keeps the latest changes.
+    pub(super) fn bound(&mut self) {
+        if self.warnings.len() > NOTICES_MAX {
+            let more = self.warnings.split_off(NOTICES_MAX - 1).len();
+            self.warnings.push(format!("{more} more warnings"));
+        }
+        for warning in &mut self.warnings {
+            clean(warning, DETAIL_BYTES_MAX);
+        }
+
+        self.drift
+            .sort_by_key(|drift| std::cmp::Reverse(drift.time));
+        self.drift.truncate(NOTICES_MAX);
+        for drift in &mut self.drift {
+            clean(&mut drift.path, NAME_BYTES_MAX);
+        }
+    }
+}
+
+impl Drift {
+    fn is_notable(&self, now: Timestamp) -> bool {
+        let age = now.as_second().saturating_sub_unsigned(self.time);
+        !self.is_restored || age < DRIFT_WARNS_FOR
+    }
+
+    fn describe(&self) -> String {
+        let result = if self.is_restored {
+            "restored"
+        } else {
+            "not restored"
+        };
+        let time = format_time(self.time);
+        format!(
+            "{} was changed by another program at {time} ({result})",
+            self.path
+        )
+    }
+}

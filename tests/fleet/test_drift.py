@@ -132,3 +132,32 @@ def test_the_file_of_an_interrupted_change_is_no_edit(host):
     host.put("one")
     host.start().wait_for_count("serves", "one", 2)
     wait_for_drift(host, {})
+
+
+@pytest.mark.parametrize("rollout", [None, ROLLOUT], ids=["alone", "rollout"])
+def test_a_widened_mode_is_corrected_after_a_failed_change(host, rollout):
+    template = {"dest": str(host.file), "inline": "{{ get('/config/app/value') }}", "mode": "0600"}
+    host.configure(templates=[template], drift="report", rollout=rollout).start().wait_until_settled("one")
+    host.put("bad")
+    host.wait_for("rolled back", "one")
+
+    edit(host.file, "edited")
+
+    wait_for(lambda: host.file.stat().st_mode & 0o777 == 0o600, "the mode is corrected")
+    assert host.read() == "edited"
+
+
+def test_a_mode_that_was_rolled_back_is_not_applied_to_an_edit(host):
+    old = {"dest": str(host.file), "inline": "one", "mode": "0600"}
+    host.configure(templates=[old], drift="report").start().wait_until_settled("one")
+    host.configure(templates=[old | {"inline": "bad", "mode": "0644"}], drift="report")
+    host.wait_for("rolled back", "one")
+    assert "drift" not in host.read_status()
+
+    # The second report shows that the hook has finished with the first edit.
+    for count in (1, 2):
+        with host.file.open("a") as file:
+            file.write(" edited")
+        wait_for(lambda count=count: host.read_log().count("leaving it") >= count, "the edit is reported")
+
+    assert host.file.stat().st_mode & 0o777 == 0o600

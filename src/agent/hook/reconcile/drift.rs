@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use super::backup::is_in_memory;
 use super::digest::digest;
-use super::output::{self, Rendered, Signature};
+use super::good::FileSet;
+use super::output::{self, Rendered, Signature, WriteError};
 use super::plan::{FilePlan, StatePlan};
 use super::record::{Deviation, ForeignChange, RenderRecord};
 use crate::fleet::report::Drift;
@@ -23,6 +24,8 @@ pub(super) struct DriftDetector {
     written: BTreeMap<PathBuf, String>,
     /// The files that have existed, and whether they have had the template's `mode` and `owner`.
     seen: BTreeMap<PathBuf, bool>,
+    /// Whether the last inspection has found drift that [`correct_attributes`] has yet to see.
+    pub(super) needs_correction: bool,
 }
 
 impl DriftDetector {
@@ -38,6 +41,11 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
+        // A rollback may restore an earlier `mode`, which is not the work of another program.
+        for (dest, had_attributes) in &mut self.seen {
+            *had_attributes &= self.written.get(dest) == record.files.get(dest);
+        }
+
         self.signature = plan.signature_of_files();
         self.written.clone_from(&record.files);
 
@@ -52,6 +60,8 @@ impl DriftDetector {
                 changes.insert(file.dest.clone(), change);
             }
         }
+
+        self.needs_correction = changes.values().any(|change| !change.is_restored);
         changes
     }
 
@@ -109,6 +119,35 @@ pub(super) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .dest
             .symlink_metadata()
             .is_ok_and(|found| found.is_file())
+}
+
+/// Gives the files that have drifted their `mode` and `owner` back. That needs no turn, so a halt leaves no secret readable.
+pub(super) fn correct_attributes(
+    plan: &StatePlan,
+    record: &RenderRecord,
+) -> Result<(), WriteError> {
+    let mut result = Ok(());
+    for file in &plan.files {
+        let Some(change) = record.drift.get(&file.dest) else {
+            continue;
+        };
+        let keeps_content = match change.deviation {
+            Deviation::Attributes => true,
+            Deviation::Content(_) => plan.leaves_edits(),
+            Deviation::Removed => false,
+        };
+        if change.is_restored || !keeps_content {
+            continue;
+        }
+
+        // A new `mode` or `owner` may be the very change that was rolled back.
+        if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
+            result = result.and(output::correct_attributes(
+                &file.dest, file.mode, file.owner,
+            ));
+        }
+    }
+    result
 }
 
 /// Lists the recorded changes for the hook's status.

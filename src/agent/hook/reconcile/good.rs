@@ -16,7 +16,7 @@ use super::backup;
 use super::digest::digest;
 use super::lineage::{Contents, Lineage};
 use super::output::{self, NEW, Rendered, WriteError};
-use super::plan::StatePlan;
+use super::plan::{FilePlan, StatePlan};
 use super::record::RenderRecord;
 use super::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
@@ -209,6 +209,21 @@ impl FileSet {
             Entry::Absent | Entry::Link(_) => None,
         });
         contents.collect()
+    }
+
+    /// Returns whether a file last passed with another `mode` or `owner` than its template has now.
+    pub(super) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
+        let saved = fs::read(plan.good_path()).and_then(|bytes| Self::parse(&bytes));
+        let Some(Entry::File {
+            mode, user, group, ..
+        }) = saved.unwrap_or_default().files.remove(&file.dest)
+        else {
+            return false;
+        };
+
+        file.mode.is_some_and(|wanted| wanted != mode)
+            || file.owner.user.is_some_and(|wanted| wanted != user)
+            || file.owner.group.is_some_and(|wanted| wanted != group)
     }
 
     /// Returns whether none of its files exists.

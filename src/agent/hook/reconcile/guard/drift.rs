@@ -3,14 +3,30 @@
 use std::sync::Arc;
 
 use super::Guard;
-use crate::agent::hook::reconcile::drift::list_drift;
+use crate::agent::hook::reconcile::apply::in_thread;
+use crate::agent::hook::reconcile::drift::{correct_attributes, list_drift};
 use crate::agent::hook::reconcile::record::Deviation;
 use crate::agent::hook::reconcile::unchecked::has_unchecked_files;
 use crate::agent::hook::status;
 
 impl Guard {
-    /// Looks for drift. Call it before any action that may write a file, and after it.
+    /// Looks for drift, and corrects modes and owners. Call it before any action that may write a file, and after it.
     pub(super) async fn note_drift(&mut self) {
+        self.record_drift().await;
+
+        // A held hook, which has no rendering, leaves all manual changes.
+        if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
+            return;
+        }
+
+        let plan = Arc::clone(&self.attempt.plan);
+        let record = self.attempt.record.clone();
+        if let Err(error) = in_thread(move || correct_attributes(&plan, &record)).await {
+            self.print(&format!("warning: {error}"));
+        }
+    }
+
+    async fn record_drift(&mut self) {
         let plan = Arc::clone(&self.attempt.plan);
         let is_due =
             self.claims.get().is_some() && self.drift.is_outdated(&plan, &self.attempt.record);

@@ -145,31 +145,7 @@ impl Rendered {
 
     /// Gives the file on disk the template's `mode` and `owner`, and leaves its content.
     pub(super) fn correct_attributes(&self) -> Result<(), WriteError> {
-        let correct = || {
-            let dest = open(&self.dest)?.ok_or_else(|| missing_directory(&self.dest))?;
-            let file = open_file(&dest)?;
-            let found = file.metadata()?;
-            if has_attributes(&found, self.mode, self.owner) {
-                return Ok(());
-            }
-
-            // A user may have linked someone else's file here.
-            if found.nlink() > 1 {
-                return Err(io::Error::other(
-                    "its `mode` and `owner` would also apply to its other hard links; remove the file",
-                ));
-            }
-            let present = Attributes::from_metadata(&found, Chown::Required);
-            self.override_attributes(present).apply(&file).map(drop)
-        };
-        correct().map_err(|error| self.error(error))
-    }
-
-    fn override_attributes(&self, mut attributes: Attributes) -> Attributes {
-        attributes.mode = self.mode.unwrap_or(attributes.mode);
-        attributes.owner.user = self.owner.user.or(attributes.owner.user);
-        attributes.owner.group = self.owner.group.or(attributes.owner.group);
-        attributes
+        correct_attributes(&self.dest, self.mode, self.owner)
     }
 
     /// Writes the new file beside the old one, with its permissions and owner, and sync it.
@@ -194,7 +170,7 @@ impl Rendered {
             ),
             Some(_) | None => (Attributes::from_mode(NEW_FILE_MODE), None),
         };
-        let attributes = self.override_attributes(inherited);
+        let attributes = override_attributes(inherited, self.mode, self.owner);
 
         let temporary = atomic_file::reserve(to_temporary(&old, NEW))?;
         atomic_file::create_with(
@@ -216,6 +192,41 @@ impl Rendered {
     fn error(&self, error: io::Error) -> WriteError {
         WriteError::new(&self.dest, error)
     }
+}
+
+/// Gives a file the `mode` and the `owner` of its template, and leaves its content.
+pub(super) fn correct_attributes(
+    dest: &Path,
+    mode: Option<u32>,
+    owner: Owner,
+) -> Result<(), WriteError> {
+    let correct = || {
+        let target = open(dest)?.ok_or_else(|| missing_directory(dest))?;
+        let file = open_file(&target)?;
+        let found = file.metadata()?;
+        if has_attributes(&found, mode, owner) {
+            return Ok(());
+        }
+
+        // A user may have linked someone else's file here.
+        if found.nlink() > 1 {
+            return Err(io::Error::other(
+                "its `mode` and `owner` would also apply to its other hard links; remove the file",
+            ));
+        }
+        let present = Attributes::from_metadata(&found, Chown::Required);
+        override_attributes(present, mode, owner)
+            .apply(&file)
+            .map(drop)
+    };
+    correct().map_err(|error| WriteError::new(dest, error))
+}
+
+fn override_attributes(mut attributes: Attributes, mode: Option<u32>, owner: Owner) -> Attributes {
+    attributes.mode = mode.unwrap_or(attributes.mode);
+    attributes.owner.user = owner.user.or(attributes.owner.user);
+    attributes.owner.group = owner.group.or(attributes.owner.group);
+    attributes
 }
 
 /// Returns whether a file has the `mode` and the `owner` of its template, as far as those are set.

@@ -97,6 +97,15 @@ def test_a_bare_get_as_a_condition_gets_a_warning(host):
     assert all(f":{line}: the condition" in text for line, text in enumerate(said, 1))
 
 
+def test_a_condition_gets_only_a_note_while_its_value_is_unknown(programs, processes):
+    host = HookHost(programs, processes, "h", f"unix://{processes.folder}/no-member")
+
+    said = check(host, "{% if get('/config/app/value') %}a{% endif %}")
+
+    [line] = [line for line in said.splitlines() if "the condition" in line]
+    assert "app: note: " in line
+
+
 def test_check_can_require_rendering(programs, processes):
     host = HookHost(programs, processes, "h", f"127.0.0.1:{free_ports(1)[0]}")
     host.etcdctl.remove("--no-sync")

@@ -8,7 +8,7 @@ use crate::user_file::excerpt;
 /// Filters after which a text is still a text.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
 
-/// Returns a warning for each bare `get` in a condition. The template must be valid, which bounds its nesting.
+/// Returns a note for each bare `get` in a condition. The template must be valid, which bounds its nesting.
 pub(super) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     let (mut warnings, mut variables) = (Vec::new(), BTreeSet::new());
     let (mut line, mut counted) = (1, 0);
@@ -21,8 +21,8 @@ pub(super) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
                 split_before(&tokens[at + 1..], &["if", "else", "recursive", ",", ":"]);
             warnings.extend(find_bare(condition, &variables).iter().map(|operand| {
                 format!(
-                    "{name}:{line}: the condition `{}` is true for \"false\" and \"0\" too; add `| bool` for a flag, or use \
-                     `exists(KEY)` or `get(KEY, '') != ''`",
+                    "{name}:{line}: the condition `{}` is true for \"false\" and \"0\" too; that is correct for ordinary \
+                     text, but add `| bool` if the key is a flag",
                     excerpt(operand)
                 )
             }));

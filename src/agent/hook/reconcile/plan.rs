@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::digest::digest;
-use super::engine::Variables;
+use super::engine::{OrderVerdicts, Variables};
 use super::host::HostVariable;
 use super::output::{self, Signature, WriteError};
 use super::schedule::Wait;
@@ -56,6 +56,8 @@ pub(crate) struct StatePlan {
     /// The variables for `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
+    /// The verdicts of the last rendering, which spare the next one a second pass.
+    pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
 /// One file that is rendered.
@@ -97,6 +99,7 @@ impl StatePlan {
             subject: hook.subject(),
             more_keys: hook.more_keys.clone(),
             host: HostVariable::default(),
+            order_verdicts: Arc::default(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {

@@ -1,6 +1,6 @@
 //! Rendering all templates of a hook from one snapshot of the keys.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use tokio::task::{JoinError, spawn_blocking};
 
@@ -11,7 +11,7 @@ use super::origin::find_hold;
 use super::output::{Rendered, Signature};
 use super::plan::StatePlan;
 use super::render::Templates;
-use super::sandbox::{self, Rendering};
+use super::sandbox::{self, Job, Rendering};
 use super::tree::Tree;
 use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
@@ -149,7 +149,7 @@ async fn try_prepare(
     .await?;
 
     let rendering = match claimed.map_err(PrepareError::from).and(job) {
-        Ok(job) => sandbox::run(job, tree).await.map_err(PrepareError::from),
+        Ok(job) => run_job(plan, job, tree).await,
         Err(error) => Err(error),
     };
 
@@ -157,6 +157,24 @@ async fn try_prepare(
         Prepared::new(plan, tree, signature, rendering)
     })
     .await
+}
+
+/// Runs a job with the verdicts of the hook's last rendering, and keeps the new ones.
+async fn run_job(
+    plan: &StatePlan,
+    mut job: Job,
+    tree: &Arc<Tree>,
+) -> Result<Rendering, PrepareError> {
+    let lock_verdicts = || {
+        plan.order_verdicts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    };
+
+    job.order_verdicts.clone_from(&lock_verdicts());
+    let rendering = sandbox::run(job, tree).await?;
+    lock_verdicts().clone_from(&rendering.order_verdicts);
+    Ok(rendering)
 }
 
 /// Does work on another thread, so that a slow disk or a large tree does not hold up the other hooks.

@@ -97,6 +97,7 @@ impl<'h> Templates<'h> {
             vars: vars.map(|key| key.as_str().to_owned()).collect(),
             host,
             task: Task::Render,
+            ..Job::default()
         })
     }
 
@@ -160,7 +161,7 @@ pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareEr
     Ok(compile(Task::Check, templates)?)
 }
 
-/// Returns warnings about probable type mistakes, for a hook whose keys cannot be read. It must have passed [`check_templates`].
+/// Returns notes about possible type mistakes, for a hook whose keys cannot be read. It must have passed [`check_templates`].
 pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     Templates::from_plan(plan)
         .read_each(None)

@@ -124,6 +124,17 @@ pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Resul
     if value.is_undefined() {
         return Ok(());
     }
+
+    // Most values are one line of text, which needs no copy.
+    if value.kind() == ValueKind::String
+        && let Some(text) = value.as_str()
+        && matches!(state.auto_escape(), AutoEscape::Custom(_))
+        && find_control(text).is_none()
+    {
+        check_size(text.len())?;
+        return Ok(out.write_str(text)?);
+    }
+
     let text = as_text(state, value)?.to_string();
     let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
     match find_control(&text).filter(|_| is_checked) {

@@ -119,6 +119,11 @@ pub(super) fn end() {
     TRACE.take();
 }
 
+/// Returns the number of different values that the rendering has read.
+pub(super) fn count_reads() -> usize {
+    TRACE.with_borrow(|trace| trace.reads.len())
+}
+
 /// Returns the value of a node, and records the read.
 pub(in crate::agent::hook) fn read(node: &TreeNode) -> Option<Arc<str>> {
     let value = node.value.as_ref()?;

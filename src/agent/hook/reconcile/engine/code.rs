@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use minijinja::machinery::{Instruction, Instructions};
 use minijinja::value::Value;
 
-use super::rules::list_items;
+use super::super::filters::CHECKED;
+use super::rules::{list_items, means_false};
 
 /// The instructions of a template or of one of its blocks. `pc` is the index of an instruction.
 #[derive(Clone, Copy)]
@@ -94,6 +95,10 @@ impl<'c, 's> Code<'c, 's> {
             return None;
         }
 
+        if self.is_presence_test(pc) {
+            return Some(TruthTest::Presence);
+        }
+
         let mut test = None;
         let mut next = pc + 1;
         loop {
@@ -109,6 +114,48 @@ impl<'c, 's> Code<'c, 's> {
                 _ => return test,
             }
         }
+    }
+
+    /// Returns whether an instruction ends the first `x` of `x and x | bool` or `x and x != 'false'`.
+    fn is_presence_test(self, pc: u32) -> bool {
+        use Instruction as I;
+
+        let Some(mut next) = self.skip_repetition(pc) else {
+            return false;
+        };
+        while let Some(I::ApplyFilter(name, ..)) = self.0.get(next) {
+            match name.trim_start_matches(CHECKED) {
+                "bool" | "float" | "int" => return true,
+                "lower" | "trim" | "upper" => next += 1,
+                _ => return false,
+            }
+        }
+
+        match (self.constant(next), self.0.get(next + 1)) {
+            (Some(_), Some(I::Eq | I::In)) => true,
+            (Some(literal), Some(I::Ne)) => literal.as_str().is_some_and(means_false),
+            _ => false,
+        }
+    }
+
+    /// Returns the instruction after `x and x`, given the last one of the first `x`.
+    fn skip_repetition(self, pc: u32) -> Option<u32> {
+        let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
+            return None;
+        };
+
+        let mut start = pc;
+        while self.count_operands(start)? > 0 {
+            start = self.find_operand(start, 0)?;
+        }
+
+        // MiniJinja's instructions do not implement `PartialEq`.
+        let describe = |at| format!("{:?}", self.0.get(at));
+        let offset = pc + 2 - start;
+        if (start..=pc).any(|at| describe(at) != describe(at + offset)) {
+            return None;
+        }
+        Some(pc + offset + 1)
     }
 
     /// Returns the variable and the fields that an instruction has read, such as `tls` and `.enabled`.
@@ -172,6 +219,8 @@ pub(super) enum TruthTest {
     Condition,
     /// `value or other` outside of a condition, which passes any text on.
     Fallback,
+    /// `value and value | bool`, where the first operand only guards against a missing key.
+    Presence,
 }
 
 /// The names in a template, regardless of their scopes.

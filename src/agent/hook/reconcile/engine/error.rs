@@ -20,6 +20,8 @@ pub(crate) struct RenderError {
     pub(crate) fail_message: Option<String>,
     /// Whether the cause is a type mistake or an unusable variable.
     pub(crate) is_type_mistake: bool,
+    /// Whether the rendering has reached an unknown filter, test or function.
+    pub(crate) is_unknown_name: bool,
     /// The warnings that were found before the error.
     pub(crate) warnings: Vec<String>,
 }
@@ -65,7 +67,13 @@ impl RenderError {
             return Self::from_mistake(name, error.line(), &mistake.to_string());
         }
         let Some(FailCall(message)) = cause.and_then(|cause| cause.downcast_ref()) else {
-            return Self::at(name, error.line(), &describe(source, error));
+            return Self {
+                is_unknown_name: matches!(
+                    error.kind(),
+                    ErrorKind::UnknownFilter | ErrorKind::UnknownFunction | ErrorKind::UnknownTest
+                ),
+                ..Self::at(name, error.line(), &describe(source, error))
+            };
         };
 
         // Show only the template's own text, because a computed message may contain a secret value.

@@ -3,6 +3,7 @@
 //! They are kept per thread, because MiniJinja reads the items of a value without any context.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use minijinja::value::Value;
@@ -40,6 +41,10 @@ pub(super) enum Mistake {
         "the text of a list or a mapping is used without parsing it; write `json(...)` around it, or move it to `vars`"
     )]
     Unparsed,
+    #[error(
+        "the text of a list or a mapping is written as one quoted text; write `json(...)` around it, or `| string` to keep the quotes"
+    )]
+    EncodedTwice,
     #[error(
         "text is used as a list, which gives single characters; use `json(...)` or `| split(',')`, or `| list` for the characters"
     )]
@@ -92,6 +97,10 @@ pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
     /// The first mapping that was listed in another order than it was written in.
     pub(super) reordered: Option<MappingSource>,
+    /// A hash of the names in each such mapping.
+    pub(super) reordered_names: BTreeSet<u64>,
+    /// The number of different keys that were read.
+    pub(super) keys_read: usize,
     /// The message for the first unusable variable that was read.
     pub(super) unusable: Option<String>,
 }

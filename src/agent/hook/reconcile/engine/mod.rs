@@ -7,6 +7,7 @@
 //! A value is data, and is never parsed as a template. The caller limits time and memory, and supplies a large stack.
 
 mod code;
+mod document;
 mod environment;
 mod error;
 mod findings;
@@ -36,7 +37,12 @@ use crate::agent::hook::subject::Api;
 use crate::yaml::report::escape_controls;
 
 pub(crate) use error::RenderError;
+pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
+
+/// The number of keys read, and the size of the file, from which a rendering is too costly to run twice at each change.
+const LARGE_KEYS_MIN: usize = 500;
+const LARGE_BYTES_MIN: usize = 32 << 10;
 
 /// The environment variables that templates may read.
 pub(super) type Variables = Arc<BTreeMap<String, String>>;
@@ -66,6 +72,8 @@ pub(super) struct Input<'a> {
     pub(super) environment: &'a Variables,
     pub(super) vars: &'a Vars,
     pub(super) host: &'a HostFacts,
+    /// The verdicts of the hook's previous rendering.
+    pub(super) order_verdicts: &'a OrderVerdicts,
     /// A limit on MiniJinja's steps, for a caller that cannot limit time.
     pub(super) fuel: Option<u64>,
 }
@@ -76,6 +84,7 @@ pub(super) struct Output {
     pub(super) text: String,
     /// Lines of the form `NAME:LINE: MESSAGE`, which never contain a value.
     pub(super) warnings: Vec<String>,
+    pub(super) order_verdicts: OrderVerdicts,
 }
 
 /// Renders a template.
@@ -107,17 +116,32 @@ pub(super) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     };
 
     // The template may have sorted or only searched the items, so warn only if the written order gives another file.
+    let mut order_verdicts = OrderVerdicts::new();
     if let Some(mapping) = findings.reordered {
-        let unsorted = Mode {
-            sorts_mappings: false,
-            ..mode
-        };
-        let (other, _) = program.run(&engine, input, unsorted);
-        if other.as_ref() != Ok(&text) {
+        let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
+        let known = input.order_verdicts.get(&fingerprint).copied();
+        let changes_file = known.unwrap_or_else(|| {
+            let unsorted = Mode {
+                sorts_mappings: false,
+                ..mode
+            };
+            let (other, _) = program.run(&engine, input, unsorted);
+            other.as_ref() != Ok(&text)
+        });
+
+        if changes_file {
             warnings.push(locate(name, mapping.line, &order::describe(&mapping)));
         }
+        if findings.keys_read >= LARGE_KEYS_MIN || text.len() >= LARGE_BYTES_MIN {
+            order_verdicts.insert(fingerprint, changes_file);
+        }
     }
-    Ok(Output { text, warnings })
+
+    Ok(Output {
+        text,
+        warnings,
+        order_verdicts,
+    })
 }
 
 /// Checks a template as far as that needs no keys, and returns the warnings.

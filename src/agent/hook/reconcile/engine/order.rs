@@ -1,10 +1,15 @@
 //! The order of mappings. A hook without `strict` sorts them by key, so that an upgrade from 0.3.0 changes no file.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
+
+/// Whether sorting has changed the file of a large rendering, by its [`fingerprint`].
+pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
 /// A mapping that is sorted by key, and records it when a template depends on that.
 #[derive(Debug)]
@@ -25,7 +30,13 @@ impl Object for Sorted {
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
         if let Some(source) = &self.reordered {
+            let mut names = DefaultHasher::new();
+            for (name, _) in &self.pairs {
+                name.hash(&mut names);
+            }
+
             findings::update(|findings| {
+                findings.reordered_names.insert(names.finish());
                 findings.reordered.get_or_insert_with(|| source.clone());
             });
         }
@@ -48,13 +59,21 @@ pub(super) fn sort(value: Value, source: &MappingSource) -> Value {
     from_pairs(list_pairs(&value).collect(), source)
 }
 
-/// Builds a sorted mapping from pairs with distinct keys.
+/// Builds a sorted mapping from pairs. The last of equal keys wins.
 pub(super) fn from_pairs(mut pairs: Vec<(Value, Value)>, source: &MappingSource) -> Value {
     let mut reordered = None;
     if !pairs.is_sorted_by_key(|(key, _)| key) {
         pairs.sort_by(|(left, _), (right, _)| left.cmp(right));
         reordered = Some(source.clone());
     }
+
+    pairs.dedup_by(|later, kept| {
+        let is_duplicate = later.0 == kept.0;
+        if is_duplicate {
+            std::mem::swap(later, kept);
+        }
+        is_duplicate
+    });
     Value::from_object(Sorted { pairs, reordered })
 }
 
@@ -72,6 +91,14 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let result = step();
     findings::update(|findings| findings.reordered = before);
     result
+}
+
+/// Identifies a template together with the names in the reordered mappings that it has listed. Their values do not count.
+pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    template.hash(&mut hasher);
+    reordered_names.hash(&mut hasher);
+    hasher.finish()
 }
 
 /// Returns the warning for a mapping whose order has changed the file.

@@ -8,8 +8,9 @@ use minijinja::{Environment, Error, ErrorKind, State};
 use super::super::ansible::is_plain_data;
 use super::super::filters::CHECKED;
 use super::super::text::invalid;
-use super::super::trace::{self, Origin};
+use super::super::trace;
 use super::code::TruthTest;
+use super::document::DocumentBuilder;
 use super::findings::{self, MappingSource, Mistake};
 use super::rules::{Rules, is_list, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
@@ -182,7 +183,7 @@ impl Probe<Check> {
 
         match condition.test {
             TruthTest::Condition => self.rules.check_condition(value),
-            TruthTest::Fallback => Ok(()),
+            TruthTest::Fallback | TruthTest::Presence => Ok(()),
         }
     }
 }
@@ -260,13 +261,22 @@ impl Probe<Action> {
         if name == "range" {
             operands.iter().try_for_each(require_number)?;
         }
+        if name == "json"
+            && operands.len() <= 2
+            && !operands.iter().any(Value::is_kwargs)
+            && let Some(text) = input.as_str()
+            && let Some(document) = self.to_builder(input).parse_json(text)
+        {
+            return Ok(document);
+        }
+
         let result = function.call(state, operands)?;
 
         let is_default = operands
             .get(1)
             .is_some_and(|default| minijinja::tests::is_sameas(default, &result));
         Ok(match name {
-            "json" if !is_default => self.adopt_document(result, &trace::find_origin(input)),
+            "json" if !is_default => self.to_builder(input).adopt(result),
             "dict" if self.mode.sorts_mappings => {
                 self.mode.prepare_literal(&result, self.rules.line)
             }
@@ -306,7 +316,7 @@ impl Probe<Action> {
 
         let origin = trace::find_origin(input);
         if matches!(name, "from_json" | "from_yaml") {
-            self.adopt_document(result, &origin)
+            self.to_builder(input).adopt(result)
         } else if origin.key.is_none() {
             result
         } else if let Some(parts) = result.downcast_object_ref::<Vec<Value>>() {
@@ -319,27 +329,13 @@ impl Probe<Action> {
         }
     }
 
-    /// Gives the texts of a parsed document its origin, and its mappings their order. The parsers bound the depth.
-    fn adopt_document(&self, document: Value, origin: &Origin) -> Value {
-        if is_list(&document) {
-            return list_items(&document)
-                .map(|item| self.adopt_document(item, origin))
-                .collect();
-        }
-        if document.kind() != ValueKind::Map {
-            return trace::with_origin(document, origin);
-        }
-
-        let pairs = order::list_pairs(&document)
-            .map(|(key, item)| (key, self.adopt_document(item, origin)));
-        if !self.mode.sorts_mappings {
-            return Value::from_pairs(pairs);
-        }
-        let source = MappingSource {
+    /// Returns the builder of the document that is parsed from `text`.
+    fn to_builder(&self, text: &Value) -> DocumentBuilder {
+        DocumentBuilder {
+            origin: trace::find_origin(text),
             line: self.rules.line,
-            key: origin.key.clone(),
-        };
-        order::from_pairs(pairs.collect(), &source)
+            sorts_mappings: self.mode.sorts_mappings,
+        }
     }
 }
 

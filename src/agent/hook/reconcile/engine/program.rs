@@ -109,6 +109,7 @@ impl<'s> Program<'s> {
         }
 
         findings.warnings.sort_by_key(|warning| warning.line);
+        findings.keys_read = trace::count_reads();
         trace::end();
         (result, findings)
     }

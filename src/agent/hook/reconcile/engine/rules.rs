@@ -92,6 +92,8 @@ impl Rules {
             }
 
             let adds_numbers = other.as_str().is_some_and(is_number)
+                && !has_separator(text)
+                && !has_separator(other)
                 && self.is_unintended_text(text, is_number)
                 && !trace::find_origin(other).is_declared_text;
             if adds_numbers {
@@ -146,11 +148,19 @@ impl Rules {
                 self.check_parsed(text)?;
             }
         }
-        Ok(())
+
+        match find_first_difference(left, right) {
+            Some((left, right)) => self.check_equality(&left, &right),
+            None => Ok(()),
+        }
     }
 
     /// Checks the operands of `<`, `<=`, `>` or `>=`.
     pub(super) fn check_order(self, left: &Value, right: &Value) -> Checked {
+        if let Some((left, right)) = find_first_difference(left, right) {
+            return self.check_order(&left, &right);
+        }
+
         for (text, other) in pair_texts(left, right) {
             if other.is_number() {
                 return self.report(Mistake::NumberComparison, text);
@@ -269,6 +279,16 @@ impl Rules {
         if name == "ternary" {
             return self.check_condition(input);
         }
+
+        // A program may want a document within a text, so even a strict hook only warns.
+        let is_encoder = matches!(
+            name,
+            "to_json" | "to_nice_json" | "to_yaml" | "to_nice_yaml"
+        );
+        if is_encoder && trace::is_key_value(input) && self.is_text(input, is_collection_text) {
+            findings::warn(self.line, Mistake::EncodedTwice, input);
+        }
+
         if input.as_object().is_none() {
             return Ok(());
         }
@@ -352,6 +372,23 @@ fn pair_texts<'v>(
     pairs.filter(|(text, _)| text.as_str().is_some())
 }
 
+/// Returns the items that decide the comparison of two lists.
+fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> {
+    if !is_list(left) || !is_list(right) {
+        return None;
+    }
+
+    let mut pairs = list_items(left).zip(list_items(right));
+    order::ignore_listing(|| pairs.find(|(left, right)| left != right))
+}
+
+/// Returns whether the template has put a separator at an end of a text, as in `major + '.'` or `'-1'`.
+fn has_separator(value: &Value) -> bool {
+    let text = value.as_str().unwrap_or_default();
+    let is_separator = |letter: char| !letter.is_ascii_digit();
+    (text.starts_with(is_separator) || text.ends_with(is_separator)) && !is_from_key(value)
+}
+
 /// Returns the items of a list or the keys of a mapping, and nothing for another value.
 pub(super) fn list_items(value: &Value) -> impl Iterator<Item = Value> + use<> {
     let items = value.as_object().and_then(|object| object.try_iter());
@@ -409,7 +446,7 @@ fn is_among(text: &str, words: &[&str]) -> bool {
     words.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
-fn means_false(text: &str) -> bool {
+pub(super) fn means_false(text: &str) -> bool {
     is_among(text, &["false", "no", "off", "0", "0.0"])
 }
 

@@ -69,8 +69,11 @@ fn serve_job(socket: &Arc<UnixStream>) -> io::Result<()> {
     }));
 
     let result = job.execute(&tree, None, |output| {
-        let warnings = output.warnings;
-        or_exit(wire::send(stream, &Reply::Rendered { warnings }));
+        let reply = Reply::Rendered {
+            warnings: output.warnings,
+            order_verdicts: output.order_verdicts,
+        };
+        or_exit(wire::send(stream, &reply));
         or_exit(wire::write_frame(stream, output.text.as_bytes()));
     });
     result.or_else(|error| wire::send(stream, &Reply::Failed(error)))

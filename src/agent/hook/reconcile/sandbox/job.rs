@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::agent::hook::reconcile::engine::{self, Input, Options, Output, RenderError, Vars};
+use crate::agent::hook::reconcile::engine::{
+    self, Input, Options, OrderVerdicts, Output, RenderError, Vars,
+};
 use crate::agent::hook::reconcile::host::HostFacts;
 use crate::agent::hook::reconcile::tree::Tree;
 
@@ -19,6 +21,7 @@ pub(crate) struct Job {
     /// The keys of the `vars` documents, as the hook file has them.
     pub(crate) vars: Vec<String>,
     pub(crate) host: HostFacts,
+    pub(crate) order_verdicts: OrderVerdicts,
     pub(crate) task: Task,
 }
 
@@ -50,6 +53,7 @@ pub(crate) struct Rendering {
     /// The text of each template, in the order of the hook file.
     pub(crate) texts: Vec<String>,
     pub(crate) warnings: Vec<String>,
+    pub(crate) order_verdicts: OrderVerdicts,
 }
 
 impl Job {
@@ -72,6 +76,7 @@ impl Job {
             let without_text = |warnings| Output {
                 text: String::new(),
                 warnings,
+                order_verdicts: OrderVerdicts::new(),
             };
 
             let output = match self.task {
@@ -83,6 +88,7 @@ impl Job {
                     environment: &Arc::new(environment.clone()),
                     vars: &vars,
                     host: &self.host,
+                    order_verdicts: &self.order_verdicts,
                     fuel,
                 })?,
                 Task::Check => without_text(engine::check(name, text, *options)?),
@@ -101,6 +107,7 @@ impl Rendering {
     /// Adds the output of the next template. Files that share a template also share its warnings.
     pub(super) fn push(&mut self, output: Output) {
         self.texts.push(output.text);
+        self.order_verdicts.extend(output.order_verdicts);
         for warning in output.warnings {
             if !self.warnings.contains(&warning) {
                 self.warnings.push(warning);

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::hook::reconcile::engine::RenderError;
+use crate::agent::hook::reconcile::engine::{OrderVerdicts, RenderError};
 
 /// A message of the child.
 #[derive(Serialize, Deserialize)]
@@ -17,6 +17,7 @@ pub(super) enum Reply {
     /// The next frame is the text of the current template.
     Rendered {
         warnings: Vec<String>,
+        order_verdicts: OrderVerdicts,
     },
     Failed(RenderError),
 }

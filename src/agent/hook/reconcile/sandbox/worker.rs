@@ -189,10 +189,17 @@ impl Supervised<'_> {
                 Reply::Failed(error) => {
                     return Err(io::Error::other(SandboxError::Template(error)));
                 }
-                Reply::Rendered { warnings } => {
+                Reply::Rendered {
+                    warnings,
+                    order_verdicts,
+                } => {
                     let text =
                         String::from_utf8(wire::read_frame(self)?).map_err(io::Error::other)?;
-                    return Ok(Output { text, warnings });
+                    return Ok(Output {
+                        text,
+                        warnings,
+                        order_verdicts,
+                    });
                 }
             }
         }

@@ -24,6 +24,16 @@ fn render_with(
     keys: &[(&str, &str)],
     vars: &[&str],
 ) -> Result<Output, RenderError> {
+    render_after(&OrderVerdicts::new(), text, options, keys, vars)
+}
+
+fn render_after(
+    order_verdicts: &OrderVerdicts,
+    text: &str,
+    options: Options,
+    keys: &[(&str, &str)],
+    vars: &[&str],
+) -> Result<Output, RenderError> {
     let mut tree = Tree::empty("/s", Api::V2, 1);
     for (key, value) in keys {
         tree.assume(key, Some(value.as_bytes()), &mut Default::default());
@@ -43,6 +53,7 @@ fn render_with(
         environment: &Arc::new([(String::from("SITE"), String::from("a"))].into()),
         vars: &vars,
         host: &host,
+        order_verdicts,
         fuel: Some(100_000),
     })
 }

@@ -1,0 +1,110 @@
+//! Parsed documents, whose texts get the origin of the document, and whose mappings get their `order`.
+
+use std::fmt;
+
+use minijinja::value::{Value, ValueKind};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::super::trace::{self, Origin};
+use super::findings::MappingSource;
+use super::order;
+use super::rules::{is_list, list_items};
+
+/// The builder of the values of one document. The parsers bound its recursion.
+pub(super) struct DocumentBuilder {
+    pub(super) origin: Origin,
+    /// The line of the template that parses the document.
+    pub(super) line: usize,
+    pub(super) sorts_mappings: bool,
+}
+
+impl DocumentBuilder {
+    /// Parses valid JSON in one pass, since a template may do so for thousands of keys.
+    pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let document = parser.deserialize_any(self).ok()?;
+        parser.end().ok()?;
+        Some(document)
+    }
+
+    /// Rebuilds a document that a filter or a function has parsed.
+    pub(super) fn adopt(&self, document: Value) -> Value {
+        if is_list(&document) {
+            return list_items(&document).map(|item| self.adopt(item)).collect();
+        }
+        if document.kind() != ValueKind::Map {
+            return trace::with_origin(document, &self.origin);
+        }
+
+        let pairs = order::list_pairs(&document).map(|(key, item)| (key, self.adopt(item)));
+        self.build_mapping(pairs.collect())
+    }
+
+    fn build_mapping(&self, pairs: Vec<(Value, Value)>) -> Value {
+        if !self.sorts_mappings {
+            return Value::from_pairs(pairs);
+        }
+
+        let source = MappingSource {
+            line: self.line,
+            key: self.origin.key.clone(),
+        };
+        order::from_pairs(pairs, &source)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &DocumentBuilder {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &DocumentBuilder {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::from(()))
+    }
+
+    fn visit_bool<E>(self, flag: bool) -> Result<Value, E> {
+        Ok(Value::from(flag))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(Value::from(number))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::from(number))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(Value::from(number))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
+        Ok(trace::with_origin(Value::from(text), &self.origin))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value, A::Error> {
+        let mut items = Vec::new();
+        while let Some(item) = list.next_element_seed(self)? {
+            items.push(item);
+        }
+        Ok(Value::from(items))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut mapping: A) -> Result<Value, A::Error> {
+        let mut pairs = Vec::new();
+        while let Some(key) = mapping.next_key()? {
+            pairs.push((key, mapping.next_value_seed(self)?));
+        }
+        Ok(self.build_mapping(pairs))
+    }
+}

@@ -61,7 +61,7 @@ def site(programs, processes, api):
 @pytest.mark.parametrize("api", ["v2", "v3"])
 def test_a_type_mistake_after_an_unreadable_secret_is_shown(site):
     site.start_hook(key=["/config/app", "/secrets/app"])
-    secret = "{{ get('/secrets/app/password') }}\n"
+    secret = "{{ get('/secrets/app/certificate') + get('/secrets/app/key') }}\n"
     wrong = secret + "{% if get('/config/app/skip') %}skip-grant-tables{% endif %}"
     right = secret + "{% if get('/config/app/skip') | bool %}skip-grant-tables{% endif %}"
     site.run("apply", {"conf.j2": wrong, "skip": "some text"})
@@ -100,6 +100,14 @@ def test_certain_failures_are_refused(site):
     undefined = good | {"conf.j2": "{{ 'hunter2' ~ wrokers }}"}
     assert "wrokers" in site.run("diff", undefined, status=DIFFERENT)
     assert "hunter2" not in site.run("diff", undefined, "--no-values", status=DIFFERENT)
+
+
+def test_an_unknown_filter_in_a_branch_is_refused_once_it_is_reached(site):
+    site.start_hook()
+    keys = {"conf.j2": "{% for net in ls('/config/app/nets') %}{{ net.value | no_such_filter }}{% endfor %}"}
+
+    assert "no_such_filter" in site.run("apply", keys)
+    assert "no_such_filter" in site.run("apply", keys | {"nets/a": "10.0.0.0/8"}, status=REFUSED)
 
 
 def test_the_host_reports_the_mistakes_of_a_local_template(site):

@@ -106,7 +106,7 @@ async fn render_each(
     let client = match open(global, plans).await {
         Ok(session) => session.client,
         Err(exit) => {
-            plans.iter().for_each(warn_without_keys);
+            plans.iter().for_each(print_guesses);
             return vec![exit.message];
         }
     };
@@ -118,7 +118,7 @@ async fn render_each(
             Ok(Ok(_)) => {}
             Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
             Err(error) => {
-                warn_without_keys(plan);
+                print_guesses(plan);
                 skipped.push(error.to_string());
             }
         }
@@ -126,9 +126,11 @@ async fn render_each(
     skipped
 }
 
-/// Prints the probable type mistakes of a hook whose keys cannot be read.
-fn warn_without_keys(plan: &StatePlan) {
-    warn(plan, &guess_type_mistakes(plan));
+/// Prints the possible type mistakes of a hook whose keys cannot be read.
+fn print_guesses(plan: &StatePlan) {
+    for guess in guess_type_mistakes(plan) {
+        print_line(Some(&plan.name), &format!("note: {guess}"));
+    }
 }
 
 fn warn(plan: &StatePlan, warnings: &[String]) {

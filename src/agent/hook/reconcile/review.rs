@@ -24,6 +24,7 @@ use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate, TemplateInputs};
 use crate::fleet::report::is_valid_name;
+use crate::user_file::excerpt;
 
 /// The time after which no further rendering begins.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
@@ -59,6 +60,8 @@ struct HookKeys {
     values: BTreeMap<Vec<u8>, Vec<u8>>,
     /// The keys that the caller cannot read completely.
     unreadable: Vec<Subject>,
+    /// The keys whose value is [`STAND_IN`].
+    stand_ins: Vec<String>,
 }
 
 impl<'a> Review<'a> {
@@ -257,7 +260,9 @@ impl<'a> Review<'a> {
             };
             let rendering = render_offline(&hook.name, &settings, Path::new(""), &values, &host);
             for warning in rendering.warnings {
-                self.add(Severity::Warning, warning, &origin);
+                if !keys.is_about_stand_in(&warning) {
+                    self.add(Severity::Warning, warning, &origin);
+                }
             }
 
             match rendering.texts {
@@ -267,15 +272,17 @@ impl<'a> Review<'a> {
                 }
                 // The template may read keys that were not guessed.
                 Err(_) if is_guessed => return,
-                Err(error) => return self.add_failure(&error, is_exact, &origin),
+                Err(error) => return self.add_failure(&error, keys, is_exact, &origin),
             }
         }
     }
 
-    /// Adds the failure of a rendering. Only a type mistake is refused: a missing key, for example, may be set next.
-    fn add_failure(&mut self, error: &PrepareError, is_exact: bool, origin: &str) {
+    /// Adds the failure of a rendering. Only a mistake in the template is refused: a missing key, for example, may be set next.
+    fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
-        match (is_type_mistake(error), is_exact) {
+        let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);
+
+        match (is_mistake, is_exact) {
             (true, true) => self.add(Severity::Error, text, origin),
             (true, false) | (false, true) => self.add(Severity::Warning, text, origin),
             (false, false) => {
@@ -335,8 +342,16 @@ impl HookKeys {
                 && self.is_unreadable(key)
             {
                 self.values.insert(key.into(), STAND_IN.to_vec());
+                self.stand_ins.push(key.to_owned());
             }
         }
+    }
+
+    /// Returns whether a message blames a made-up value, so that it may not hold for the real one.
+    fn is_about_stand_in(&self, message: &str) -> bool {
+        self.stand_ins
+            .iter()
+            .any(|key| message.ends_with(&format!("(key {})", excerpt(key))))
     }
 
     /// Returns one host for each set of variables, or all hosts if the template reads `host`.
@@ -362,8 +377,8 @@ impl HookKeys {
 /// Returns the message of a failed rendering. With `hides_source`, it quotes nothing of the template.
 pub(crate) fn describe_error(error: &PrepareError, hides_source: bool) -> String {
     let text = error.to_string();
-    let may_quote =
-        matches!(error, PrepareError::Render(SandboxError::Template(_))) && !is_type_mistake(error);
+    let may_quote = matches!(error, PrepareError::Render(SandboxError::Template(_)))
+        && !is_template_mistake(error);
 
     match text.split_once(": ") {
         Some((place, _)) if hides_source && may_quote => {
@@ -373,8 +388,12 @@ pub(crate) fn describe_error(error: &PrepareError, hides_source: bool) -> String
     }
 }
 
-fn is_type_mistake(error: &PrepareError) -> bool {
-    matches!(error, PrepareError::Render(SandboxError::Template(cause)) if cause.is_type_mistake)
+/// Returns whether the cause is a type mistake, or an unknown filter, test or function.
+fn is_template_mistake(error: &PrepareError) -> bool {
+    let PrepareError::Render(SandboxError::Template(cause)) = error else {
+        return false;
+    };
+    cause.is_type_mistake || cause.is_unknown_name
 }
 
 fn to_subjects(inputs: &TemplateInputs) -> Vec<Subject> {

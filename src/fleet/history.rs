@@ -74,7 +74,7 @@ pub(crate) struct PlannedChange {
     pub(crate) state: String,
     /// The index or revision of the store.
     pub(crate) index: u64,
-    /// Whether one of those keys is below a prefix that was applied as secret.
+    /// Whether one of those keys, or of the wanted ones, is below a prefix that was applied as secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
     /// The labels of the prefixes that the file has applied before and no longer has, although they still have keys.

@@ -219,7 +219,7 @@ impl FleetRecords {
     pub(crate) fn find_proven(&self, group: &Group) -> Option<&View> {
         match self {
             Self::Legacy(_) => None,
-            Self::Table(table) => table.state().rollouts.get(group)?.known_good.first(),
+            Self::Table(table) => table.state().rollouts.get(group)?.find_proven(),
         }
     }
 

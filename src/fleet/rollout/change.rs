@@ -152,7 +152,8 @@ pub(crate) enum Refusal {
     #[error("there is no such rollout, or host in it: see etcdctl rollout status")]
     Unknown,
     #[error(
-        "several daemons run under the name {0}, and would go down together: give each host its own -name"
+        "several daemons run under the name {0}, and would go down together: give each host its own -name; \
+         if one has died in its turn, also run etcdctl rollout release {0}"
     )]
     Copied(String),
     #[error(

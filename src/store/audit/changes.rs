@@ -113,7 +113,7 @@ impl Store {
             id,
             // Allow it to empty a prefix, because the hosts without the change still run with that prefix empty.
             force: true,
-            message: format!("automatic undo: change {id} failed"),
+            message: String::from("automatic undo after a failure"),
         };
 
         let record = self.plan_undo(&author, &request)?;

@@ -20,7 +20,14 @@ impl Store {
         wanted: &WantedKeys,
     ) -> Result<PlannedChange, ChangeRefusal> {
         let mut planned = self.compare_prefixes(caller, Permission::Read, wanted)?;
-        planned.is_secret = self.audit.has_secret(wanted.api, &planned.keys);
+
+        // Count unchanged keys too, because a client's debug output would show their values.
+        let secret = &self.audit.head.prefixes[wanted.api as usize].secret;
+        let sends_secret = wanted
+            .keys
+            .iter()
+            .any(|(key, _)| secret.find(key.as_bytes()).is_some());
+        planned.is_secret = sends_secret || self.audit.has_secret(wanted.api, &planned.keys);
         planned.dropped_prefixes = self.list_dropped_prefixes(caller, wanted);
 
         let owners = self.find_owners_of_restored_keys(wanted.api, &planned.keys);

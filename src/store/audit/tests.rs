@@ -1,5 +1,7 @@
 //! Tests of the audit log, through encoded entries.
 
+mod changes;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -29,6 +29,13 @@ impl Reports {
         self.lock_table().is_contested(host, Instant::now())
     }
 
+    /// Returns whether several daemons were reporting when an instance was last heard, or have reported since. Returns none
+    /// if that instance is unknown. Call [`Self::has_ended`] first, which asks the other members.
+    pub(crate) fn had_copy(&self, host: &str, id: u64) -> Option<bool> {
+        let last_heard = lock(&self.sightings).find_heard(host, id)?;
+        Some(self.lock_table().is_contested(host, last_heard))
+    }
+
     /// Returns whether an instance is silent at all members, and was so when another one with this uptime started.
     pub(crate) async fn has_ended(&self, host: &str, id: u64, uptime: Duration) -> bool {
         let now = Instant::now();

@@ -116,13 +116,14 @@ impl Rollout {
         let failed = self.participants.get(host);
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
-        // Suspect every edited hook file, because each may have its host's own paths, so that digests cannot match edits.
+        // Suspect every untried hook file, because each may have its host's own paths, so that digests cannot match edits.
         let suspect_files = match self.active_halt() {
             // Keep the earlier suspects after a retry, which says nothing about the files that were corrected meanwhile.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
                 earlier.suspect_files.clone()
             }
             _ if failed.is_some_and(Participant::has_edited_file) => self.list_edited_files(host),
+            _ if hook.is_new && !self.has_passed_anywhere(&hook) => self.list_first_files(host),
             Some(_) | None => Vec::new(),
         };
 
@@ -188,6 +189,19 @@ impl Rollout {
             }
         }
         self.halt(new);
+    }
+
+    /// Halts the hosts that wait with an untried first hook file, after another one has failed with values that work.
+    pub(super) fn halt_first_files(&mut self, halt: Halt) {
+        let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
+        if halt.suspect_files.is_empty() || are_values_halted {
+            return;
+        }
+
+        self.begin_halt(Halt {
+            is_of_file: true,
+            ..halt
+        });
     }
 
     /// Narrows or ends the halt because a host has passed with the halted values. `before` is its record until then.
@@ -340,6 +354,33 @@ impl Rollout {
             .filter_map(|(_, other)| other.hook.file.clone())
             .collect();
         files.into_iter().collect()
+    }
+
+    /// Lists the first hook files that are about to restart a live service, and have not passed on any host.
+    fn list_first_files(&self, except: &str) -> Vec<String> {
+        let is_untried = |other: &Participant| {
+            let needs_turn = other
+                .request
+                .as_ref()
+                .is_some_and(|request| !request.is_idle);
+            other.hook.is_new
+                && needs_turn
+                && other.state.failure().is_none()
+                && !self.has_passed_anywhere(&other.hook)
+        };
+
+        let files: BTreeSet<String> = self
+            .others(except)
+            .filter(|(_, other)| is_untried(other))
+            .filter_map(|(_, other)| other.hook.file.clone())
+            .collect();
+        files.into_iter().collect()
+    }
+
+    fn has_passed_anywhere(&self, hook: &HookSettings) -> bool {
+        self.participants
+            .values()
+            .any(|other| other.passed_file.is_some() && other.passed_file == hook.file)
     }
 
     /// Returns whether a host has yet to apply the hook file that failed, or a suspect one.

@@ -115,6 +115,7 @@ def test_a_drain_fails_and_names_a_failing_balancer_unless_it_is_forced(machines
 
     n1.host.ctl("host", "resume", "w1")
     wait_until_settled(w1)
+    wait_for(lambda: count_instances(n1, health="healthy") == 2, "the leader has seen the return")
     refusal = n1.host.ctl("host", "drain", "w1", status=4)
     assert "not drained: the hook app on n1 is failing" in refusal
     assert w1.list_drains() == []
@@ -212,7 +213,7 @@ def test_a_reboot_waits_while_the_other_instance_fails_its_check(machines):
     n1, w1, w2 = machines
     serve(machines)
     (w2.root / "down").touch()
-    wait_until_settled(w2, "failing")
+    wait_for(lambda: count_instances(n1, host="w2", health="failed"), "the leader has seen the failure")
 
     rebooting = w1.start("reboot")
     assert_waits(rebooting, "no other instance of /services/web is healthy")
@@ -238,11 +239,11 @@ def test_a_reboot_beside_a_dead_host_needs_an_override(machines):
 
 
 def test_a_role_that_has_moved_is_not_awaited_after_the_boot(machines):
-    _, w1, w2 = machines
+    n1, w1, w2 = machines
     (w2.root / "down").touch()
     start_announcer(w1)
     start_announcer(w2)
-    wait_until_settled(w1)
+    wait_for(lambda: count_instances(n1, host="w1", health="healthy"), "the leader knows the primary")
     assert w1.start("reboot").wait(TIMEOUT) == 0
 
     (w2.root / "down").rename(w1.root / "down")

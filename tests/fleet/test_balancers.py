@@ -168,6 +168,9 @@ class Haproxy(Balancer):
         options = ["-W", "-f", self.host.file, "-p", self.folder / "pid"]
         self.host.processes.start("balancer", "/usr/sbin/haproxy", *options)
 
+        # The worker serves while the master is still executing itself anew, and a reload signal is lost until then.
+        wait_for(lambda: "Loading success" in self.host.processes.read_log("balancer"), "the master is ready")
+
 
 @pytest.fixture
 def host(programs, processes, start_cluster):

@@ -1,12 +1,11 @@
 """The coordinator in a cluster: forwarding, leader changes and restarts. The test plays the hooks. Needs root."""
 
 import json
-import signal
 from pathlib import Path
 
 import pytest
 from fixture.fleet import Fleet, Host, connect, request
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, kill_tree, pause, wait_for
 
 APP = {"api": "v2", "key": "/config/app", "hook": "app"}
 DRAIN = {"cause": "operator", "reason": "new disk"}
@@ -76,12 +75,12 @@ def start_service(hosts, api="v2"):
     return announcers
 
 
-@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
+@pytest.mark.parametrize("fault", [kill_tree, pause], ids=["killed", "frozen"])
 def test_a_turn_outlasts_its_leader(members, fault):
     leader, first, second = members
     assert take_step(first, "ask")["verdict"] == "accepted"
 
-    leader.process.send_signal(fault)
+    fault(leader.process)
     waiting = take_step(second, "ask")
     assert waiting["verdict"] == {"wait": {"kind": "busy", "host": first.label}}
     assert waiting["news"]["revision"] >= waiting["revision"]
@@ -107,6 +106,7 @@ def test_a_failed_instance_is_remembered_across_a_restart_of_all_members(members
         fleet.start_member(member)
     healthy.wait_until_served()
     wait_for(lambda: list_instances(healthy)[failed.label]["health"] == "silent", "the host is silent")
+    wait_for(lambda: list_instances(healthy)[healthy.label]["health"] == "healthy", "the other announcer is back")
     assert take_step(healthy, "ask")["blocker"]["kind"] == "last-instance"
 
     healthy.ctl("member", "remove", failed.label)

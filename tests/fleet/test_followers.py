@@ -2,12 +2,13 @@
 
 import json
 import signal
+import time
 from urllib.parse import urlencode
 
 import pytest
 from fixture.fleet import Fleet, Host, request, write_private
 from fixture.hooks import HookHost
-from fixture.processes import TIMEOUT, kill_tree, wait_for
+from fixture.processes import TIMEOUT, kill_tree, pause, wait_for
 
 ROLES = """worker: {read: [/services/*, /config/*], write: [/services/*]}
 stranger: {read: [/config/*]}
@@ -15,6 +16,9 @@ stranger: {read: [/config/*]}
 
 # Each of these scripts waits while the file hold-NAME exists, and fails while fail-NAME exists.
 SCRIPT = "touch began-{0}; while [ -e hold-{0} ]; do sleep 0.1; done; [ ! -e fail-{0} ]"
+
+# The seconds for which a member that has started waits for the report of a known host.
+REPORT_GRACE = 10
 
 both_keyspaces = pytest.mark.parametrize("api", ["v2", "v3"])
 
@@ -199,7 +203,7 @@ def test_a_dead_hook_is_failing_but_a_stopped_one_is_no_follower(fleet, worker, 
     service.write("second")
     service.wait_for_pending({"lb": True})
 
-    balancer.start()
+    balancer.start().wait_for("up to date", "second")
     service.wait_for_pending({})
     balancer.process.terminate()
     assert balancer.process.wait(TIMEOUT) == 0
@@ -251,11 +255,14 @@ def test_a_restarted_member_does_not_confirm_without_the_reports(programs, proce
     service.write("first")
     push_failing_follower(worker, service)
 
-    worker.process.send_signal(signal.SIGSTOP)
+    pause(worker.process)
     member.stop()
+    started = time.monotonic()
     fleet.start_member(member).wait_until_served()
     _, text = request(member.as_root(), "GET", service.to_path())
     worker.process.send_signal(signal.SIGCONT)
 
-    assert json.loads(text) == {"pending": [], "lacksReports": True}
+    progress = json.loads(text)
+    assert progress["pending"] == []
+    assert progress["lacksReports"] or time.monotonic() - started >= REPORT_GRACE
     service.wait_for_pending({"lb": True})

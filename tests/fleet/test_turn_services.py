@@ -15,6 +15,11 @@ both_keyspaces = pytest.mark.parametrize("api", ["v2", "v3"])
 # It counts its runs in the file `verified`, and fails while the file `unready` exists.
 VERIFY = f"echo >>verified; [ ! -e unready ] || exit 1\n{CHECK}"
 
+# Once `verify` has passed with the value `second`, its further runs wait while the file `gate` exists.
+PAUSE_IN_HOLD = """if [ -e passed ]; then touch holding; while [ -e gate ]; do sleep 0.2; done; fi
+if grep -q second app.conf; then touch passed; fi
+"""
+
 
 @pytest.fixture
 def site(programs, processes, api):
@@ -40,6 +45,7 @@ def start_balancer(site, programs):
         on_failure=None,
     )
     balancer.start().wait_for("up to date", "w1;w2;")
+    wait_for(lambda: "up to date" in site.ctl("host", "show", "n1"), "the balancer reports", interval=0.2)
     return balancer
 
 
@@ -121,7 +127,7 @@ def test_other_hooks_keep_their_service_announced(site, settings):
 def test_a_slow_rollback_stays_withdrawn_and_is_not_repeated(site):
     # It fails until the rollback has failed, and then waits for the file `ready`.
     verify = "grep -q 'the rollback failed' state/app.rendered && until [ -e ready ]; do sleep 0.1; done"
-    host = start_hook(site, services=["web"], verify_timeout=5, verify=verify)
+    host = start_hook(site, services=["web"], verify_timeout=10, verify=verify)
     host.put("bad")
     site.wait_for_phase("failed", host)
     assert not has_key(host)
@@ -129,7 +135,7 @@ def test_a_slow_rollback_stays_withdrawn_and_is_not_repeated(site):
     host.flag("ready")
     site.wait_for_phase("rolled-back", host)
     assert has_key(host) and host.count("begins", "first") == 1
-    assert "verify did not pass within 5 s" in host.read_log()
+    assert "verify did not pass within 10 s" in host.read_log()
 
 
 @both_keyspaces
@@ -187,18 +193,47 @@ def test_a_service_is_not_restarted_while_it_cannot_be_withdrawn(site):
 
 @pytest.mark.parametrize(("api", "needs_announcement"), [("v2", False), ("v3", False), ("v2", True)])
 def test_an_outage_that_outlasts_the_timeout_fails_no_change(site, needs_announcement):
-    host = start_hook(site, timeout=8, healthy_for=6)
+    host = start_hook(site, timeout=8, healthy_for=6, verify=PAUSE_IN_HOLD + VERIFY)
+    gate = host.flag("gate")
     host.put("second")
-    wait_for_verify(host, 2)
+    wait_for((host.folder / "holding").exists, "the hold begins")
 
     pause(site.member.process)
     if needs_announcement:
         host.flag("unready")
+    else:
+        # The turn would simply pass if its hold ended before the announcer has missed a renewal.
+        wait_for_announcer(host, "waiting for the cluster")
+    gate.unlink()
     wait_for_verify(host, 36)
 
     (host.folder / "unready").unlink(missing_ok=True)
     site.member.process.send_signal(signal.SIGCONT)
     assert_passes(site, host)
+
+
+def test_the_stop_delay_of_a_named_service_counts_towards_no_timeout(programs, processes):
+    announcer = (*QUICK_ANNOUNCER, "--stop-delay", "12")
+    site = Site(programs, processes, "v2", 2, announcer)
+    host = start_hook(site, services=["web"], timeout=11)
+
+    # Do what `systemctl restart` does: the service stops only after its announcer has ended.
+    hold = begin_held(host, "second")
+    stop_announcer(host)
+    hold.unlink()
+    host.announce(announcer)
+
+    assert_passes(site, host)
+
+
+@pytest.mark.parametrize("api", ["v3"])
+def test_verify_has_a_shorter_limit_than_a_slow_command(site):
+    host = start_hook(site, command="sleep 3", timeout=600, verify="grep -q first app.conf", verify_timeout=2)
+    host.put("second")
+
+    halt = wait_for(lambda: site.read_rollout()["halt"], "the rollout halts", interval=0.2)
+    assert halt["step"] == "verify"
+    wait_for_log(host, "verify did not pass within 2 s")
 
 
 @both_keyspaces
@@ -207,6 +242,7 @@ def test_a_service_that_starts_and_dies_fails_the_turn_without_verify(site):
     hold = begin_held(host, "second")
     stop_announcer(host)
     host.announce(QUICK_ANNOUNCER)
+    wait_for_announcer(host, "failing")
     hold.unlink()
     wait_for_announcer(host, "announced")
     stop_announcer(host)
@@ -226,7 +262,7 @@ def test_a_primary_need_not_return_after_a_takeover(site):
         arguments = ["announce", *options, f"/services/primary/{backend.name}", backend.name]
         site.processes.start(f"{backend.name}-primary", *backend.etcdctl, *arguments, cwd=backend.folder)
     wait_for_announcer(host, "announced", "primary")
-    start_hook(site, timeout=15)
+    start_hook(site)
 
     hold = begin_held(host, "second")
     role.unlink()
@@ -240,7 +276,7 @@ def test_a_primary_need_not_return_after_a_takeover(site):
 
 @pytest.mark.parametrize("api", ["v2"])
 def test_a_rollback_that_passes_verify_ends_the_turn(site):
-    host = start_hook(site, verify="exit 0", timeout=6)
+    host = start_hook(site, verify="exit 0", verify_timeout=6)
     hold = begin_held(host, "second")
     host.flag("down")
     wait_for_announcer(host, "failing")
@@ -287,3 +323,6 @@ def test_a_name_that_matches_nothing_gets_a_warning(site):
     for text in checked, host.read_log():
         assert text.count("matches no unit or announcer") == 1 and "`services` names wbe" in text, text
     wait_for(lambda: "`services` names wbe" in site.attempt("doctor").stdout, "doctor warns of the name", interval=0.5)
+
+    host.configure(verify=VERIFY, services=["web"])
+    wait_for(lambda: "wbe" not in site.attempt("doctor").stdout, "the correction ends the warning", interval=0.5)

@@ -9,7 +9,7 @@ from fixture.fleet import Fleet, Host, request
 from fixture.hooks import HookHost
 from fixture.keys_file import Checkout, flatten
 from fixture.patroni import FAILOVER_TIMEOUT, Patroni, query, write
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, kill_tree, wait_for
 
 # The test is the service manager: it restarts Patroni when the file `restart` appears, and then removes the file.
 RESTART = 'echo "$HOST restarts patroni" >>"$JOURNAL"; touch restart; while [ -e restart ]; do sleep 0.2; done'
@@ -37,10 +37,13 @@ class DatabaseHost(HookHost):
             templates=[template],
             command=RESTART,
             verify=f"{curl}/health",
-            timeout=TIMEOUT,
+            timeout=2 * FAILOVER_TIMEOUT + TIMEOUT,
             rollout={"at-once": 1},
             healthy_for=None,
         )
+
+    def read_buffers(self):
+        return wait_for(lambda: query(self.patroni.port, "show shared_buffers"), f"{self.name} responds", interval=0.5)
 
     def restart_as_replica(self, successor):
         """Serve the hook's request for a restart. Patroni gives up its leader key when it stops."""
@@ -49,8 +52,12 @@ class DatabaseHost(HookHost):
         unshare = self.patroni.process
         child = Path(f"/proc/{unshare.pid}/task/{unshare.pid}/children").read_text()
         os.kill(int(child), signal.SIGTERM)
-        unshare.wait(TIMEOUT)
         wait_for(lambda: write(successor.patroni.port), f"{successor.name} is promoted", FAILOVER_TIMEOUT, 0.5)
+
+        # Patroni can hang at its exit after it has stopped PostgreSQL, so end it as systemd would.
+        pid_file = self.patroni.config.with_name("data") / "postmaster.pid"
+        wait_for(lambda: not pid_file.exists(), f"PostgreSQL has stopped on {self.name}")
+        kill_tree(unshare)
 
         self.patroni.start()
         (self.folder / "restart").unlink()
@@ -88,5 +95,5 @@ def test_a_rolling_restart_moves_the_announced_primary(programs, processes, fold
 
     assert job.wait(FAILOVER_TIMEOUT) == 0, processes.read_log("apply")
     assert list_restarts() == ["db1", "db2"]
-    assert [query(host.patroni.port, "show shared_buffers") for host in (first, second)] == ["24MB", "24MB"]
+    assert [host.read_buffers() for host in (first, second)] == ["24MB", "24MB"]
     wait_for(lambda: list_announced() == ["/services/primary/db1"], "only db1 is announced", interval=0.5)

@@ -20,7 +20,7 @@ pub(crate) mod semaphore;
 pub(crate) mod state;
 mod step;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod view;
 
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};

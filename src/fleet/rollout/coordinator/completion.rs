@@ -123,7 +123,13 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
         state.has_drain(host, Cause::Operator) || participant.priority == Priority::Released;
     let is_dead =
         state.is_silent(host) && !participant.has_turn() && !state.has_drain(host, Cause::Reboot);
-    let is_faulty = participant.set_aside().is_some()
+    let is_about_to_retry = !participant.is_broken()
+        && participant.wanted().is_some()
+        && participant
+            .state
+            .failure()
+            .is_some_and(|failure| failure.may_retry);
+    let is_faulty = participant.set_aside().is_some() && !is_about_to_retry
         || participant.hook.is_new && participant.state.failure().is_some();
     !is_left_out && !is_dead && !is_faulty
 }

@@ -167,7 +167,8 @@ pub(super) fn count_failing_peers(
         let is_touched = state
             .hooks_of(peer.host)
             .any(|(_, participant)| may_have_harmed(participant, peer));
-        if is_absent || is_unproven_stranger || is_touched {
+        if is_absent || is_unproven_stranger || is_touched || fails_with_change(state, group, peer)
+        {
             continue;
         }
 
@@ -182,6 +183,17 @@ pub(super) fn count_failing_peers(
         }
     }
     count
+}
+
+/// Returns whether an instance has failed with a change that has not succeeded yet, even if a reboot has ended its observation.
+fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
+    state
+        .participant(peer.host, group)
+        .is_some_and(|participant| {
+            let has_change = participant.began_index > state.rollouts[group].succeeded_index()
+                && participant.applied_index >= Some(participant.began_index);
+            has_change && participant.has_failed_since_change(peer.key, peer.instance)
+        })
 }
 
 /// Returns whether a hook has changed an instance that was working until then.
@@ -201,8 +213,7 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
 
     // An instance that was down before its turn is evidence only while that same failure lasts.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
-        && participant.hook.affects(peer.key, peer.instance)
-        && peer.instance.failing_since > Some(participant.began_at);
+        && participant.has_failed_since_change(peer.key, peer.instance);
 
     is_in_turn || is_observed || has_failed_turn || has_failed_anew
 }
@@ -315,7 +326,9 @@ fn act_on_blame(rollout: &mut Rollout, blame: Blame, halt: Halt) -> Option<SetAs
             None
         }
         Blame::Host(cause) => {
-            if cause == SetAside::KnownGood && !halt.hook.is_new {
+            if cause == SetAside::KnownGood && halt.hook.is_new {
+                rollout.halt_first_files(halt);
+            } else if cause == SetAside::KnownGood {
                 rollout.recovery_failure = Some(RecoveryFailure {
                     host: halt.host,
                     view: halt.view,

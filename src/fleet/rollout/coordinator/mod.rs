@@ -89,6 +89,7 @@ impl Coordinator {
         let mut state = before.clone();
 
         changes::take_new_changes(&mut state, observed);
+        pauses::note_untracked_changes(&mut state, observed.history);
         if let Some(FleetRequest::Change(change)) = request {
             health::learn_from_request(&mut state, &evidence, change);
         }

@@ -1,5 +1,7 @@
 //! An operator's pause of a rollout. Running turns finish, and further ones may only take a change back.
 
+use std::collections::BTreeSet;
+
 use super::history::{ChangeHistory, KeyChange};
 use crate::fleet::rollout::state::{FleetState, Participant, Pause, PausedUndo, Rollout};
 use crate::fleet::rollout::{Group, Refusal};
@@ -43,6 +45,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
         let undo = change
             .undoes
             .and_then(|id| history.find_change(id))
+            // The undo of an undo applies a change again.
+            .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
                 // An undo would bring the changes that stand between it and the undone one, so exempt only hosts that have them.
                 let between: Vec<_> = history
@@ -65,6 +69,32 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
+/// Ends the exemption of each undo that would bring the change of an untracked key with it.
+pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
+    for (group, rollout) in &state.rollouts.clone() {
+        let Some(Pause {
+            time,
+            undo: Some(undo),
+        }) = rollout.pause
+        else {
+            continue;
+        };
+
+        let scopes = BTreeSet::from_iter(
+            rollout
+                .participants
+                .values()
+                .map(|participant| participant.hook.scope(group)),
+        );
+        if scopes
+            .iter()
+            .any(|scope| history.has_untracked_change(scope, undo.applied_after))
+        {
+            state.rollouts[group].pause = Some(Pause { time, undo: None });
+        }
+    }
+}
+
 impl Rollout {
     /// Returns whether a pause keeps a participant from the version that it wants.
     pub(super) fn is_paused_for(&self, participant: &Participant) -> bool {
@@ -82,10 +112,11 @@ impl Rollout {
         });
 
         let wants_last_good = self
-            .known_good
-            .first()
+            .find_proven()
             .is_some_and(|good| good.has_values_of(wanted));
-        let lacks_wanted = participant.is_broken() || !participant.has_passed_with(wanted);
+        let lacks_wanted = participant.is_broken()
+            || participant.has_lost_passed_files
+            || !participant.has_passed_with(wanted);
         let goes_back = wants_last_good && lacks_wanted && !participant.has_edited_file();
 
         !continues_turn && !wants_undo && !goes_back

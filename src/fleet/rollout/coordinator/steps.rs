@@ -318,6 +318,9 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     participant.revision = state.next_revision();
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
+    if !participant.has_lost_passed_files {
+        participant.rollback_index = rollout.find_proven().map_or(0, |proven| proven.index);
+    }
     rollout.participants.insert(host.to_owned(), participant);
     rollout.start();
     if rollout
@@ -348,6 +351,16 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     });
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
+
+        // An edit that has arrived during the turn is still untried.
+        if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
+            participant.passed_file.clone_from(&before.passed_file);
+        }
+    } else if availability == Availability::Down
+        && matches!(before.state, ParticipantState::Changing { .. })
+    {
+        // The host has not used its turn, whose grant has ended the observation of its lost service.
+        participant.watch = Some(Watch::Returning);
     } else if let Some(Watch::Down {
         key,
         was_working: true,

@@ -34,6 +34,8 @@ pub(super) enum Timer {
     Returning(String),
     /// No hook is pending for the change with this ID.
     Finished(u64),
+    /// No hook that is pending for the change with this ID will take a further step.
+    Stalled(u64),
 }
 
 /// The running timers. A timer starts when it is first read, and stops after a decision that does not read it.

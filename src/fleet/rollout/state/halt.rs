@@ -26,9 +26,9 @@ pub(crate) struct Halt {
     pub(crate) output: String,
     /// The lowest later index at which a host has seen other values.
     pub(crate) fixed_at: Option<u64>,
-    /// The digests of other hosts' edited hook files, which may have the same mistake as the failed one.
+    /// The digests of other hosts' untried hook files, which may have the same mistake as the failed one.
     pub(crate) suspect_files: Vec<String>,
-    /// Whether its host has since passed with another hook file. It then halts only hosts with the failed file or a suspect one.
+    /// Whether the values have passed with another hook file. It then halts only hosts with the failed file or a suspect one.
     pub(crate) is_of_file: bool,
 }
 

@@ -42,6 +42,14 @@ pub(crate) struct Participant {
     pub(crate) applied_index: Option<u64>,
     /// The time at which it last began a change, in seconds since 1970.
     pub(crate) began_at: u64,
+    /// The index of the version with which it began that change.
+    pub(crate) began_index: u64,
+    /// Whether a failure has replaced the files of `passed`. A rollback may have gone further back than those.
+    pub(crate) has_lost_passed_files: bool,
+    /// The index of the oldest version that such a rollback may have returned to.
+    pub(crate) rollback_index: u64,
+    /// The number of times that it has begun the values of `view` again after failing with them.
+    pub(crate) retries: u8,
     /// The observation of its services since its last turn.
     pub(crate) watch: Option<Watch>,
     /// The last probe that the hook has confirmed.
@@ -382,6 +390,11 @@ impl Participant {
         }
     }
 
+    /// Returns whether an instance that the hook affects has begun to fail after the hook last began a change.
+    pub(crate) fn has_failed_since_change(&self, key: &str, instance: &ServiceInstance) -> bool {
+        self.hook.affects(key, instance) && instance.failing_since > Some(self.began_at)
+    }
+
     /// Returns whether a service has failed under observation, even if the rollout has not halted yet.
     pub(crate) fn is_losing_service(&self) -> bool {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
@@ -401,7 +414,12 @@ impl Participant {
             self.priority = Priority::Normal;
         }
 
+        if self.has_failed_with(view) {
+            self.retries = self.retries.saturating_add(1);
+        }
+
         self.enter(ParticipantState::Changing { turn }, view);
+        self.began_index = view.index;
         self.request = None;
         self.watch = None;
     }
@@ -418,6 +436,7 @@ impl Participant {
         self.passed = has_keys_of_cluster.then(|| view.clone());
         self.passed_file.clone_from(&self.hook.file);
         self.applied_index = Some(view.index);
+        self.has_lost_passed_files = false;
     }
 
     /// Transitions to the failed state that the host has reported.
@@ -440,6 +459,7 @@ impl Participant {
             }
         };
         self.enter(state, view);
+        self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
     /// Transitions to `Unconfirmed` after a restore, unless the host has a turn already or was released.
@@ -504,6 +524,9 @@ impl Participant {
     }
 
     fn enter(&mut self, state: ParticipantState, view: &View) {
+        if state == ParticipantState::Applied || !self.view.has_values_of(view) {
+            self.retries = 0;
+        }
         self.state = state;
         self.view = view.clone();
     }

@@ -34,8 +34,8 @@ pub(crate) struct Rollout {
     pub(crate) proven_files: Vec<String>,
     /// The revision of the last request for the hosts to confirm their files.
     pub(crate) probe: u64,
-    /// The index of the last version of the keys that has succeeded on the whole rollout.
-    pub(crate) succeeded_index: u64,
+    /// The last version of the keys that has succeeded on the whole rollout.
+    pub(crate) succeeded: Option<View>,
     pub(crate) pause: Option<Pause>,
     #[serde(skip)]
     pub(crate) participants: OrdMap<String, Participant>,
@@ -116,6 +116,19 @@ impl Rollout {
     /// Returns the active halt, and then the last one that has ended.
     pub(crate) fn halts(&self) -> impl Iterator<Item = &Halt> {
         self.active_halt().into_iter().chain(&self.ended_halt)
+    }
+
+    pub(crate) fn succeeded_index(&self) -> u64 {
+        self.succeeded.as_ref().map_or(0, |view| view.index)
+    }
+
+    /// Returns the version of the keys that a rollback returns to. Overlapping changes succeed before their rollout ends.
+    pub(crate) fn find_proven(&self) -> Option<&View> {
+        self.known_good
+            .first()
+            .into_iter()
+            .chain(&self.succeeded)
+            .max_by_key(|view| view.index)
     }
 
     pub(crate) fn is_known_good(&self, view: &View) -> bool {

@@ -3,6 +3,8 @@
 mod blame;
 mod halts;
 mod health;
+pub(crate) mod key_log;
+mod outcomes;
 mod queue;
 mod site;
 mod table;

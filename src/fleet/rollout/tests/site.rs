@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::fleet::rollout::coordinator::{
-    Announcement, AnnouncerState, Coordinator, Observations, ObservedHost, ObservedService, Queue,
+    Announcement, AnnouncerState, Coordinator, HookReports, Observations, ObservedHost,
+    ObservedService, Queue,
 };
 pub(super) use crate::fleet::rollout::legacy::tests::view;
 use crate::fleet::rollout::legacy::{self, Records};
 use crate::fleet::rollout::state::{FollowerName, RecordTable};
+use crate::fleet::rollout::tests::key_log::KeyLog;
 pub(super) use crate::fleet::rollout::*;
 
 pub(super) const HALTED: &str = "the change failed on a (exit 1)";
@@ -25,6 +27,10 @@ pub(super) struct Site {
     pub(super) announced: BTreeMap<&'static str, String>,
     pub(super) reports: BTreeMap<String, ObservedHost>,
     pub(super) failing_follower: Option<FollowerName>,
+    pub(super) history: KeyLog,
+    pub(super) hook_reports: HookReports,
+    /// The IDs of the changes whose undo the coordinator has ordered.
+    pub(super) undone: Vec<u64>,
     reboot_lock_holder: Option<String>,
     pub(super) facts: HookFacts,
     pub(super) trust: StepTrust,
@@ -199,6 +205,8 @@ impl Site {
             hosts: &self.reports,
             list_announcements: &|_| self.announced.values().map(to_announcement).collect(),
             find_failing_follower: &|_| self.failing_follower.clone(),
+            history: &self.history,
+            hook_reports: &self.hook_reports,
             holds_reboot_lock: &|host| self.reboot_lock_holder.as_deref() == Some(host),
         };
         let decision = match self
@@ -218,6 +226,7 @@ impl Site {
             );
         }
 
+        self.undone.extend(decision.undo);
         self.blocker = decision.response.blocker.unwrap_or_default();
         if matches!(decision.response.verdict, Verdict::Wait(_)) {
             return self.blocker.reason.clone();

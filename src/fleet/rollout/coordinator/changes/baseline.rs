@@ -1,11 +1,11 @@
 //! The version of the keys, and the hook files, that last succeeded on a whole rollout. Only later changes can be suspects.
 
 use super::hooks::{FleetHooks, has_working_files};
-use crate::fleet::rollout::Group;
 use crate::fleet::rollout::coordinator::completion::is_expected;
 use crate::fleet::rollout::coordinator::hook_reports::HookReports;
 use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
+use crate::fleet::rollout::{Group, View};
 
 /// Moves the baseline of each rollout up to the version that all its hosts have passed.
 pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
@@ -13,11 +13,11 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     let fleet = FleetHooks::new(&before, reports);
 
     for (group, rollout) in &before.rollouts {
-        let Some(index) = find_succeeded_index(fleet, group, rollout) else {
+        let Some(view) = find_succeeded(fleet, group, rollout) else {
             continue;
         };
-        if index > rollout.succeeded_index {
-            state.rollouts[group].succeeded_index = index;
+        if view.index > rollout.succeeded_index() {
+            state.rollouts[group].succeeded = Some(view.clone());
         }
 
         let has_new_file =
@@ -32,11 +32,20 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     }
 }
 
-/// Returns the highest index that all hosts have passed, or none while a failure or a doubt remains.
-fn find_succeeded_index(fleet: FleetHooks<'_>, group: &Group, rollout: &Rollout) -> Option<u64> {
+/// Returns the newest version that all hosts have passed, or none while a failure or a doubt remains.
+fn find_succeeded<'a>(
+    fleet: FleetHooks<'_>,
+    group: &Group,
+    rollout: &'a Rollout,
+) -> Option<&'a View> {
     if rollout.active_halt().is_some() {
         return None;
     }
+
+    let has_open_change = fleet
+        .state
+        .list_changes_in_progress()
+        .any(|(_, change)| change.covers(group));
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
@@ -48,16 +57,24 @@ fn find_succeeded_index(fleet: FleetHooks<'_>, group: &Group, rollout: &Rollout)
                 ..
             })
         );
-        let is_unable = fleet
-            .find(group, host)
-            .find_inability(participant, 0)
-            .is_some();
+        let hook = fleet.find(group, host);
+        let has_missed_rollout = hook.is_unheard()
+            && rollout.known_good.first().is_some_and(|good| {
+                participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
+            });
+
+        // Wait for a hook as long as a change does, because it may only be restarting.
+        let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 
         if fault.as_ref().is_some_and(|fault| !fault.is_final) {
             return None;
         }
-        if was_down || is_unable || !is_expected(fleet.state, host, participant) {
+        if was_down
+            || is_unable
+            || has_missed_rollout
+            || !is_expected(fleet.state, host, participant)
+        {
             continue;
         }
         if fault.is_some() || !has_working_files(participant) {
@@ -69,7 +86,7 @@ fn find_succeeded_index(fleet: FleetHooks<'_>, group: &Group, rollout: &Rollout)
     // Hosts see the same values at different indices, so take the highest one if they all agree.
     let newest = passed.iter().max_by_key(|view| view.index)?;
     if passed.iter().all(|view| view.has_values_of(newest)) {
-        return Some(newest.index);
+        return Some(newest);
     }
-    passed.iter().map(|view| view.index).min()
+    passed.into_iter().min_by_key(|view| view.index)
 }

@@ -7,11 +7,14 @@ use std::collections::BTreeSet;
 use crate::fleet::rollout::coordinator::hook_reports::{HookReports, ReportedHook};
 use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::state::{
-    Availability, ChangeRecord, FleetState, Participant, ParticipantState, Rollout,
+    Availability, ChangeRecord, FleetState, Health, Participant, ParticipantState, Rollout,
 };
 use crate::fleet::rollout::{
     Cause, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase, View,
 };
+
+/// The number of retries of one host that a change waits for. A host that is set aside may keep retrying for ever.
+const RETRIES_MAX: u8 = 2;
 
 /// All that is known about the state hooks of the fleet.
 #[derive(Clone, Copy)]
@@ -193,11 +196,16 @@ impl<'a> KnownHook<'a> {
         // Once the whole rollout has passed the change, a further turn and its failure are about a later change.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
-        let is_proven = since < rollout.succeeded_index && !is_set_aside && !is_down;
+        let was_rolled_back =
+            participant.has_lost_passed_files && participant.rollback_index <= since;
+        let is_proven = !was_rolled_back
+            && since < rollout.succeeded_index()
+            && !is_set_aside
+            && !is_down
+            && !began_turn_unhealthy(participant);
 
         if let Some(fault) = &fault
             && has_applied
-            && !is_proven
             && !is_down
         {
             return self.because(HookStage::Observing, &fault.reason);
@@ -206,7 +214,13 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Silent);
         }
         if has_applied && (is_proven || fault.is_none() && has_working_files(participant)) {
-            return self.rate_verification(participant, since);
+            return match self.find_unobserved_loss(participant, since) {
+                Some(key) => self.because(
+                    HookStage::Observing,
+                    &format!("/{key} went down after the change"),
+                ),
+                None => self.rate_verification(participant, since),
+            };
         }
         if let Some(reason) = self.find_inability(participant, since) {
             return self.because(HookStage::Unable, reason);
@@ -219,6 +233,24 @@ impl<'a> KnownHook<'a> {
             return self.because(HookStage::Failed, &fault.reason);
         }
         self.rate_turn(rollout, participant, since)
+    }
+
+    /// Returns the key of an instance that is down after a change. Its rollout may have ended while other hooks were pending.
+    fn find_unobserved_loss(&self, participant: &Participant, since: u64) -> Option<String> {
+        let is_last_change = participant.began_index > since
+            && participant.applied_index >= Some(participant.began_index);
+        if !is_last_change {
+            return None;
+        }
+
+        self.fleet
+            .state
+            .instances_of(self.host)
+            .find(|(key, instance)| {
+                instance.health == Health::Failed
+                    && participant.has_failed_since_change(key, instance)
+            })
+            .map(|(key, _)| key.clone())
     }
 
     /// Rates a participant that has applied a change, but whose `verify` may be failing outside any turn.
@@ -245,6 +277,17 @@ impl<'a> KnownHook<'a> {
         let availability = self.fleet.state.availability(self.host, &participant.hook);
         let prohibition = rollout.find_prohibition(self.host, participant, availability);
         let is_halted = matches!(prohibition, Some(Obstacle::Halted { .. }));
+
+        if participant.retries > RETRIES_MAX
+            && participant.began_index > since
+            && participant.view.is_like(latest)
+        {
+            let failure = participant.state.failure();
+            return self.because(
+                HookStage::Failed,
+                failure.map_or("it keeps failing", |failure| &failure.reason),
+            );
+        }
 
         if let Some(failure) = participant.state.failure() {
             if phase == Phase::RollingBack {
@@ -291,6 +334,16 @@ impl<'a> KnownHook<'a> {
         }
     }
 
+    /// Returns whether nothing shows that it is alive: its host has no report, and it neither has a turn nor asks for one.
+    pub(super) fn is_unheard(&self) -> bool {
+        let is_active = self.registered.is_some_and(|(_, participant)| {
+            participant.has_turn() || participant.wanted().is_some()
+        });
+        !is_active
+            && !self.fleet.reports.hosts.contains_key(self.host)
+            && !self.fleet.state.has_drain(self.host, Cause::Reboot)
+    }
+
     fn is_silent(&self) -> bool {
         let report = self.fleet.reports.hosts.get(self.host);
         self.fleet.state.is_silent(self.host) || report.is_some_and(|report| report.is_silent)
@@ -315,11 +368,17 @@ impl<'a> KnownHook<'a> {
 
 /// Returns whether nothing in a participant's later steps casts doubt on the files that it last applied.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
-    let began_turn_unhealthy = participant
-        .state
-        .turn()
-        .is_some_and(|turn| turn.availability != Availability::Up);
     let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
 
-    participant.state.failure().is_none() && !began_turn_unhealthy && !is_unconfirmed
+    participant.state.failure().is_none()
+        && !participant.has_lost_passed_files
+        && !began_turn_unhealthy(participant)
+        && !is_unconfirmed
+}
+
+fn began_turn_unhealthy(participant: &Participant) -> bool {
+    participant
+        .state
+        .turn()
+        .is_some_and(|turn| turn.availability != Availability::Up)
 }

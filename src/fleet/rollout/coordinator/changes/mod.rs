@@ -66,5 +66,10 @@ pub(super) fn observe(
             state.changes.insert(id, change);
         }
     }
+
+    // Stop waiting for hooks that could not try the decided changes, before the next change waits for them again.
+    if evidence.has_fresh_reports && state.changes != before.changes {
+        baseline::advance(state, observed.hook_reports);
+    }
     undo
 }

@@ -56,7 +56,7 @@ impl<'a> Incident<'a> {
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
         // A rollout that was halted when the cluster version was raised has no baseline yet.
-        let baseline = if rollout.succeeded_index == 0 {
+        let baseline = if rollout.succeeded_index() == 0 {
             let applied = rollout
                 .participants
                 .values()
@@ -67,7 +67,7 @@ impl<'a> Incident<'a> {
                 .min()
                 .unwrap_or(0)
         } else {
-            rollout.succeeded_index
+            rollout.succeeded_index()
         };
 
         Self {

@@ -49,7 +49,7 @@ fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
 fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
     if let Some((rollout, participant)) = hook.registered {
         return participant.state == ParticipantState::Applied
-            && rollout.succeeded_index >= failed_index;
+            && rollout.succeeded_index() >= failed_index;
     }
 
     hook.progress().is_some_and(|progress| {

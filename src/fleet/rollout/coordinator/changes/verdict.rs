@@ -22,6 +22,9 @@ const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// The same for a hook that cannot try the change. It may be restarting, or reconnecting to the cluster.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
+/// The longest wait for hooks that will take no further step. It exceeds the time in which a lost service halts a rollout.
+const STALL_LIMIT: Duration = Duration::from_secs(120);
+
 /// A change in progress, with the inputs of its verdict.
 pub(super) struct Judge<'a> {
     pub(super) id: u64,
@@ -56,6 +59,7 @@ impl<'a> Judge<'a> {
             .is_some_and(|later| later.is_reversal);
 
         let mut results = self.fleet.rate_covered(self.change);
+        self.give_up_on_stalled(&mut results, timers);
         if !is_blamed && !is_reverted && !self.has_settled(&results, timers) {
             return None;
         }
@@ -73,6 +77,32 @@ impl<'a> Judge<'a> {
             outcome,
             exceptions: results,
         })
+    }
+
+    /// Ends the wait for services that stay unhealthy without causing a halt, and for hosts that have never been heard.
+    fn give_up_on_stalled(&self, results: &mut [HookResult], timers: &mut Timers) {
+        let pending = Vec::from_iter(
+            results
+                .iter_mut()
+                .filter(|result| result.stage.is_pending()),
+        );
+        let are_stalled = !pending.is_empty()
+            && pending.iter().all(|result| {
+                result.stage == HookStage::Observing
+                    || result.stage == HookStage::Waiting
+                        && self.fleet.find(&result.group, &result.host).is_unheard()
+            });
+        if !are_stalled || timers.elapsed(Timer::Stalled(self.id)) < STALL_LIMIT {
+            return;
+        }
+
+        for result in pending {
+            result.stage = if result.stage == HookStage::Observing {
+                HookStage::Failed
+            } else {
+                HookStage::Silent
+            };
+        }
     }
 
     /// Returns whether all hooks have finished, and are unlikely to try again.
@@ -107,6 +137,11 @@ impl<'a> Judge<'a> {
             };
         };
 
+        // The later change is no suspect, so it has left the bad values in place.
+        if !later.is_reversal && self.is_sole_suspect(findings) {
+            return self.describe_failure(results, findings);
+        }
+
         let has_own_values = |result: &HookResult| {
             let applied = self.fleet.find(&result.group, &result.host).applied_index();
             result.stage.is_left_out() || self.change.has_values_at(applied)
@@ -139,9 +174,7 @@ impl<'a> Judge<'a> {
 
     fn describe_failure(&self, results: &[HookResult], findings: &[Finding<'_>]) -> ChangeOutcome {
         let own = Suspect::Change { id: self.id };
-        let blaming = || findings.iter().filter(|finding| finding.excuse.is_none());
-        let is_sole_suspect =
-            blaming().any(|finding| finding.suspects == std::slice::from_ref(&own));
+        let is_sole_suspect = self.is_sole_suspect(findings);
 
         let suspects = if is_sole_suspect {
             BTreeSet::from([own])
@@ -154,9 +187,11 @@ impl<'a> Judge<'a> {
 
         let objection = if self.change.was_restored {
             Some("the cluster was restored while it was in progress")
+        } else if self.change.replacement.is_some() {
+            Some("a later change has replaced some of its values")
         } else if is_sole_suspect {
             None
-        } else if blaming().next().is_some() {
+        } else if findings.iter().any(|finding| finding.excuse.is_none()) {
             Some("it is not the only suspect")
         } else if let Some(finding) = findings.first() {
             finding.excuse
@@ -170,6 +205,12 @@ impl<'a> Judge<'a> {
             suspects: Vec::from_iter(suspects),
             undo: self.decide_undo(objection),
         }
+    }
+
+    fn is_sole_suspect(&self, findings: &[Finding<'_>]) -> bool {
+        findings.iter().any(|finding| {
+            finding.excuse.is_none() && finding.suspects == [Suspect::Change { id: self.id }]
+        })
     }
 
     fn decide_undo(&self, objection: Option<&'static str>) -> AutomaticUndo {

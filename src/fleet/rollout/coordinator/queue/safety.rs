@@ -426,6 +426,7 @@ impl<'a> Safety<'a> {
                 .is_some_and(|own| planned.affects(other, own) || own.health != Health::Healthy);
             service.has_instance(other)
                 && !goes_down_too
+                && !self.precedes_first_report(other, planned)
                 && self
                     .list_peers(planned, service)
                     .filter(|peer| peer.key == *other)
@@ -437,6 +438,16 @@ impl<'a> Safety<'a> {
             .entry(service.directory)
             .or_insert_with(|| (self.list_announced)(service.directory));
         announced.iter().find(is_substitute).cloned()
+    }
+
+    /// Returns whether a key has the name of a new host that is in its first run, and whose report does not show that key yet.
+    fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
+        key.split('/')
+            .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
+            .flat_map(|host| self.state.hooks_of(host))
+            .any(|(_, participant)| {
+                participant.hook.is_new && participant.state.phase() == Phase::Changing
+            })
     }
 
     /// Returns whether a new host is running a command that affects an instance, or is about to repeat it. It needs no turn for that.

@@ -1,0 +1,125 @@
+//! The outcomes of changes, their automatic undo, and pauses.
+
+use super::site::*;
+use crate::fleet::rollout::coordinator::{AnnouncerState, KeyChange};
+
+impl Site {
+    /// Applies a key with `--undo-on-failure`, which gives the version `index`. Returns the ID of the change.
+    fn write(&mut self, key: &str, index: u64) -> u64 {
+        let app = group("app");
+        let change = KeyChange {
+            api: app.api,
+            since: index - 1,
+            undo_on_failure: true,
+            ..KeyChange::default()
+        };
+        self.history
+            .append(change, &format!("{}/{key}", app.key), index)
+    }
+
+    fn outcome(&self, id: u64) -> &'static str {
+        self.table.state().changes[&id].outcome.name()
+    }
+}
+
+#[test]
+fn a_rollback_keeps_a_change_that_has_succeeded_during_the_next_one() {
+    let mut site = Site::new(6, "a b");
+    let first = site.write("port", 2);
+    site.update("a", 2);
+    assert_eq!(site.ask("b", 2), "ok");
+
+    let second = site.write("threads", 3);
+    site.ask("a", 3);
+    site.pass("b", 2);
+    assert_eq!(site.outcome(first), "succeeded");
+    assert_eq!(
+        site.table.state().rollouts[&group("app")].find_proven(),
+        Some(&2.to_view())
+    );
+
+    site.fail("a", 3, Phase::RolledBack);
+    site.wait(5);
+    assert_eq!(site.undone, [second]);
+}
+
+#[test]
+fn neither_of_two_suspects_is_undone() {
+    let mut site = Site::new(6, "a b");
+    let changes = [site.write("port", 2), site.write("threads", 3)];
+    site.fail("a", 3, Phase::RolledBack);
+
+    assert_eq!(changes.map(|id| site.outcome(id)), ["failed"; 2]);
+    assert!(site.undone.is_empty());
+}
+
+#[test]
+fn a_restart_of_a_hook_does_not_clear_a_change_of_suspicion() {
+    let mut site = Site::new(6, "a b");
+    site.reports
+        .entry("b".to_owned())
+        .or_default()
+        .stopped_hooks
+        .push("app".to_owned());
+    let change = site.write("port", 2);
+    site.update("a", 2);
+    site.wait(5);
+
+    site.reports
+        .entry("b".to_owned())
+        .or_default()
+        .stopped_hooks
+        .clear();
+    site.fail("b", 2, Phase::RolledBack);
+    assert_eq!(site.undone, [change]);
+}
+
+#[test]
+fn a_change_does_not_wait_for_ever_for_a_host_without_a_report() {
+    let mut site = Site::new(6, "a b");
+    let change = site.write("port", 2);
+    site.update("a", 2);
+
+    site.wait(100);
+    assert_eq!(site.outcome(change), "in progress");
+    site.wait(30);
+    assert_eq!(site.outcome(change), "succeeded");
+}
+
+#[test]
+fn a_service_that_dies_while_another_hook_is_pending_fails_the_change() {
+    let mut site = Site::new(6, "a b/other");
+    site.report("a", AnnouncerState::Announced);
+    site.report("c", AnnouncerState::Announced);
+    site.wait(30);
+
+    let change = site.write("port", 2);
+    site.update("a", 2);
+    site.wait(5);
+    site.report("a", AnnouncerState::Down);
+    site.update("b/other", 2);
+
+    site.wait(130);
+    assert_eq!(site.outcome(change), "failed");
+}
+
+#[test]
+fn a_pause_lets_the_running_turn_finish_and_grants_no_other() {
+    let pause = |is_paused| FleetRequest::Pause {
+        group: group("app"),
+        is_paused,
+    };
+    let mut site = Site::new(6, "a b");
+    let change = site.write("port", 2);
+    assert_eq!(site.ask("a", 2), "ok");
+
+    site.decide(Some(&pause(true)));
+    site.pass("a", 2);
+    assert_eq!(site.ask("b", 2), "the rollout is paused");
+    site.wait(200);
+    assert_eq!(site.outcome(change), "in progress");
+
+    site.decide(Some(&pause(false)));
+    site.update("b", 2);
+    assert_eq!(site.outcome(change), "succeeded");
+}

@@ -2,9 +2,10 @@
 
 use crate::fleet::rollout::coordinator::{Coordinator, Observations, Queue};
 use crate::fleet::rollout::legacy::{Rank, Records, TurnQueue};
-use crate::fleet::rollout::state::{FleetState, Priority, RecordTable};
+use crate::fleet::rollout::state::{FleetState, Priority, RecordTable, Rollout};
 use crate::fleet::rollout::{
-    FleetRequest, Group, ListAnnounced, Overview, OwnRecords, Refusal, Response, TurnNews, Verdict,
+    ChangeOutcome, FleetRequest, Group, ListAnnounced, Overview, OwnRecords, Refusal, Response,
+    TurnNews, Verdict,
 };
 
 /// The replicated records.
@@ -24,6 +25,8 @@ pub(super) struct Proposal {
     /// The records after the commit, or none if they stay as they are.
     pub(super) replica: Option<Replica>,
     pub(super) required_announcements: Vec<String>,
+    /// The ID of the change that the same entry undoes.
+    pub(super) undo: Option<u64>,
 }
 
 /// The queue as a member computes it from its records.
@@ -78,6 +81,7 @@ impl Replica {
             response: decision.response,
             replica: decision.state.map(|state| self.store(state)),
             required_announcements: decision.required_announcements,
+            undo: decision.undo,
         })
     }
 
@@ -137,6 +141,19 @@ impl Replica {
         (!halt.is_of_file).then(|| (halt.host.clone(), halt.view.state.clone()))
     }
 
+    pub(super) fn find_outcome(&self, change: u64) -> Option<&ChangeOutcome> {
+        Some(&self.state()?.changes.get(&change)?.outcome)
+    }
+
+    /// Returns the records of cluster version 6.
+    pub(super) fn state(&self) -> Option<&FleetState> {
+        match self {
+            Self::Version4(_) | Self::Version5(_) => None,
+            Self::Decoded(state) => Some(state),
+            Self::Encoded(table) => Some(table.state()),
+        }
+    }
+
     pub(super) fn view<'a>(&'a self, list_announced: ListAnnounced<'a>) -> MemberView<'a> {
         let state = match self {
             Self::Version4(records) => return MemberView::Version4(records),
@@ -192,6 +209,7 @@ impl Replica {
             response,
             replica: has_changed.then_some(replica),
             required_announcements: Vec::new(),
+            undo: None,
         })
     }
 }
@@ -208,6 +226,11 @@ impl MemberView<'_> {
                     .and_then(|participant| state.rollouts.get(group)?.find_last_good(participant));
                 Some(TurnNews {
                     last_good: last_good.cloned(),
+                    proven: state
+                        .rollouts
+                        .get(group)
+                        .and_then(Rollout::find_proven)
+                        .map(|view| view.state.clone()),
                     ..queue.news(host, Some(group))
                 })
             }

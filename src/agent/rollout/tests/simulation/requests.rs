@@ -2,7 +2,9 @@
 
 use super::replica::Proposal;
 use super::*;
+use crate::fleet::rollout::coordinator::HookReports;
 use crate::fleet::rollout::coordinator::Observations;
+use crate::fleet::rollout::tests::key_log::KeyLog;
 
 impl World {
     /// Sends a request, which may be late, lost or duplicated.
@@ -105,6 +107,8 @@ impl World {
             hosts: &BTreeMap::new(),
             list_announcements: &|_| Vec::new(),
             find_failing_follower: &|_| None,
+            history: &KeyLog::default(),
+            hook_reports: &HookReports::default(),
             holds_reboot_lock: &|_| false,
         };
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::super::SEEDS;
 use super::checks::Promise;
 use super::events::{CHANGES, DISTURBANCES};
-use super::{Rules, World};
+use super::{Defect, Rules, World};
 use crate::fleet::rollout::coordinator::rules::{REMOVED, Rule};
 
 /// The situations other than the events that the runs must reach. Each check names the cases that no allowance covers.
@@ -17,28 +17,46 @@ const SITUATIONS: &[&str] = &[
     "judged: drain of the last instance",
     "judged: failure of a down host",
     "judged: failure that must halt",
-    "judged: shared failure",
-    "turn of an older agent",
     "judged: good change during an outage",
     "judged: halt of a good change",
+    "judged: lone bad change",
+    "judged: lone change across leaders",
+    "judged: lone change that breaks a plain hook",
+    "judged: shared failure",
     "judged: stop of a redundant instance",
+    "judged: success with a plain hook",
     "judged: traffic at a stop",
+    "judged: turn during a pause",
     "judged: undo beside a faulty host",
+    "judged: undo of a good change",
     "judged: unverified service",
     "late duplicate",
     "lost request",
     "lost response",
     "new host during a halt",
+    "no undo: hook file",
+    "no undo: manual write",
+    "no undo: overlapping apply",
+    "no undo: untracked key",
     "postponed turn",
     "primary moves",
     "raise during a turn",
+    "rollback past passed files",
     "slow commit",
+    "success without a host",
+    "superseded: later applied",
+    "superseded: later failed",
+    "superseded: never passed",
+    "superseded: reverted",
+    "turn of an older agent",
+    "undo of a bad change",
     "wait: canary",
     "wait: failing follower",
     "wait: halt",
     "wait: last instance",
     "wait: lost service",
     "wait: new leader",
+    "wait: pause",
     "wait: set aside",
 ];
 
@@ -114,5 +132,26 @@ fn the_removal_of_each_rule_breaks_its_promise() {
         let is_noticed = is_broken(Rules::Current, promise);
         REMOVED.set(None);
         assert!(is_noticed, "{rule:?}");
+    }
+}
+
+#[test]
+fn each_defect_of_outcomes_breaks_its_promise() {
+    for (defect, promise) in [
+        (Defect::HidesPlainHooks, Promise::SucceedsTruly),
+        (Defect::HidesUntrackedKeys, Promise::UndoesOnlySuspects),
+        (Defect::IgnoresUndoFlag, Promise::UndoesLoneBadChange),
+        (Defect::ForgetsOutcomes, Promise::KeepsOutcome),
+        (Defect::FreezesProgress, Promise::DecidesOutcome),
+        (Defect::IgnoresPause, Promise::RespectsPause),
+    ] {
+        let is_noticed = (0..SEEDS).any(|seed| {
+            let mut world = World::new(seed, Rules::Current);
+            world.defect = Some(defect);
+            world
+                .run()
+                .is_err_and(|violation| violation.promise == promise)
+        });
+        assert!(is_noticed, "{defect:?}");
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::super::replica::{Proposal, Replica};
 use super::config::Config;
-use super::{Millis, SECOND, STEP, World};
+use super::{Defect, Millis, SECOND, STEP, World};
 use crate::fleet::rollout::coordinator::{
-    Announcement, AnnouncerState, Coordinator, Observations, ObservedHost,
+    Announcement, AnnouncerState, Coordinator, HookReports, Observations, ObservedHost,
 };
 use crate::fleet::rollout::state::FollowerName;
 use crate::fleet::rollout::{
@@ -22,6 +22,7 @@ pub(super) struct Cluster {
     pub(super) coordinator: Coordinator,
     pub(super) quorum_at: Millis,
     pub(super) reports: BTreeMap<String, ObservedHost>,
+    pub(super) hook_reports: HookReports,
     /// The records of each host, as any member lists them.
     pub(super) own_records: Vec<OwnRecords>,
     /// The status of each hook. It is empty if it must be computed again.
@@ -58,6 +59,7 @@ impl Cluster {
             coordinator: Coordinator::default(),
             quorum_at: 0,
             reports: BTreeMap::new(),
+            hook_reports: HookReports::default(),
             own_records: Vec::new(),
             news: Vec::new(),
             network: Vec::new(),
@@ -156,6 +158,7 @@ impl World {
     pub(super) fn advance_cluster(&mut self) {
         if self.has_quorum() {
             self.expire_keys();
+            self.rate_reports();
             self.serve_requests();
         } else {
             self.cluster.network.clear();
@@ -268,13 +271,21 @@ impl World {
                     hook: "nginx".to_owned(),
                 })
             },
+            history: &self.keys.log,
+            hook_reports: &self.cluster.hook_reports,
             holds_reboot_lock: &|name| {
                 self.hosts
                     .iter()
                     .any(|host| host.name == name && host.holds_reboot_lock())
             },
         };
-        let request = message.as_ref().map(|message| &message.request);
+
+        let mut request = message.as_ref().map(|message| &message.request);
+        if self.defect == Some(Defect::IgnoresPause)
+            && matches!(request, Some(FleetRequest::Pause { .. }))
+        {
+            request = None;
+        }
         let decided = self
             .cluster
             .replica
@@ -301,6 +312,7 @@ impl World {
             mut response,
             replica,
             required_announcements,
+            undo,
         } = proposal;
         if required_announcements
             .iter()
@@ -311,8 +323,14 @@ impl World {
             return;
         }
 
+        if undo.is_some_and(|id| !self.undo_change(id)) {
+            self.cluster.network.extend(message);
+            return;
+        }
+
         if let Some(replica) = replica {
             self.store(replica);
+            self.check_changes(undo);
         }
         if let Some(message) = &message
             && response.verdict != Verdict::Outdated

@@ -1,5 +1,6 @@
 //! The hooks of the simulated fleet, and the true effect of each value and hook file.
 
+use super::keys::KEYS_PER_HOOK;
 use super::{Millis, Random, SECOND};
 use crate::api::Api;
 use crate::fleet::rollout::{Group, View};
@@ -25,6 +26,8 @@ pub(super) enum Effect {
 pub(super) struct Version {
     pub(super) number: u64,
     pub(super) effect: Effect,
+    /// The value of each key. A file has none.
+    pub(super) keys: [usize; KEYS_PER_HOOK],
 }
 
 /// The files that a hook renders.

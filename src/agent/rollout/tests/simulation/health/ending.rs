@@ -3,21 +3,31 @@
 use super::checks::{FINISH_LIMIT, Promise, Violation};
 use super::cluster::Sender;
 use super::config::{Config, Effect, Service, Version};
+use super::keys::{Command, KEYS_PER_HOOK, Quality};
 use super::services::Process;
-use super::{NEVER, SECOND, World};
-use crate::fleet::rollout::{FleetRequest, Overview, Phase};
+use super::{NEVER, Rules, SECOND, World};
+use crate::fleet::rollout::{ChangeOutcome, FleetRequest, Overview, Phase};
 
 impl World {
     pub(super) fn finish(&mut self) -> Result<(), Violation> {
         self.trace(format_args!("** the faults stop"));
         self.repair_faults();
+        if self.random.permille(200) {
+            self.await_outcomes()?;
+        }
         self.correct_mistakes();
         self.await_completion(None)?;
+        self.await_outcomes()?;
+
+        if self.rules == Rules::Current && self.random.permille(300) {
+            return self.apply_lone_change();
+        }
 
         let can_spare_host =
             self.hosts.len() > 2 && self.deployments[0].service == Some(Service::Web);
         if can_spare_host && self.random.permille(250) {
             self.change_beside_faulty_host()?;
+            self.await_outcomes()?;
         }
         Ok(())
     }
@@ -27,8 +37,15 @@ impl World {
         self.balancer.broken_until = 0;
         self.cluster.quorum_at = self.cluster.quorum_at.min(self.now);
         for host in &mut self.hosts {
+            if let Some(hook) = &mut host.plain_hook {
+                hook.broken_until = 0;
+            }
             host.cut_off_until = 0;
             host.off_until = host.off_until.and(Some(0));
+        }
+
+        for deployment in 0..self.deployments.len() {
+            self.set_pause(deployment, false);
         }
 
         for id in 0..self.instances.len() {
@@ -47,16 +64,102 @@ impl World {
             if file.effect != Effect::Good {
                 self.edit(deployment, Effect::Good);
             }
-            if value.effect == Effect::Good {
-                continue;
-            }
 
-            if self.random.permille(500) {
-                self.write(deployment, Version::default());
-            } else {
-                self.write_new(deployment, Effect::Good);
+            for key in 0..KEYS_PER_HOOK {
+                if self.qualities[value.keys[key]] == Quality::default() {
+                    continue;
+                }
+                let good = if self.random.permille(500) {
+                    0
+                } else {
+                    self.create_value(Quality::default())
+                };
+                self.write_key(deployment, key, good, Command::Apply);
             }
         }
+    }
+
+    /// Requires an outcome for every change, unless the status says that a host waits for an operator.
+    fn await_outcomes(&mut self) -> Result<(), Violation> {
+        let deadline = self.now + FINISH_LIMIT;
+        while let Some(id) = self.find_open_change() {
+            if self.now >= deadline {
+                return Err(Violation {
+                    promise: Promise::DecidesOutcome,
+                    detail: format!("change {id} has no outcome"),
+                });
+            }
+            self.run_for(4 * SECOND)?;
+
+            let mut hosts = self
+                .read_overview()
+                .rollouts
+                .into_iter()
+                .flat_map(|rollout| rollout.hosts);
+            if self.now + FINISH_LIMIT / 2 > deadline
+                && hosts.any(|host| host.blocker.is_some_and(|blocker| blocker.is_stuck))
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies one change to the healthy fleet while leaders come and go. A good one must succeed, and a bad one must be undone.
+    fn apply_lone_change(&mut self) -> Result<(), Violation> {
+        self.run_for(self.redundancy_delay() + 10 * SECOND)?;
+        let has_plain_hook = self.hosts.iter().any(|host| host.plain_hook.is_some());
+        let quality = match self.random.below(5) {
+            0 => Quality::default(),
+            1 if has_plain_hook => Quality::BREAKS_PLAIN_HOOKS,
+            _ => self.deployments[0].draw_mistake(&mut self.random).into(),
+        };
+        let value = self.create_value(quality);
+        self.write_key(0, 0, value, Command::ApplyWithUndo);
+        let id = self.keys.writes.len() as u64;
+
+        self.has_faults = true;
+        for _ in 0..self.random.below(3) {
+            let pause = self.random.below(12 * SECOND);
+            self.run_for(pause)?;
+            if self.find_open_change() == Some(id) {
+                self.count("judged: lone change across leaders");
+            }
+            if self.random.permille(300) {
+                self.restart_members();
+            } else {
+                self.interrupt_cluster(self.now + SECOND);
+            }
+        }
+        self.run_for(6 * SECOND)?;
+        self.await_outcomes()?;
+
+        // A service may die only after the last host has passed. The check of each success covers that.
+        let outcome = self.cluster.replica.find_outcome(id);
+        let may_succeed = quality == Quality::default() || self.may_fail_late(quality.effect);
+        if may_succeed && outcome == Some(&ChangeOutcome::Succeeded) {
+            return Ok(());
+        }
+
+        let later = Vec::from_iter(
+            self.keys
+                .writes
+                .iter()
+                .filter(|write| write.id > id)
+                .map(|write| write.command),
+        );
+        if quality == Quality::default() || later != [Command::Undo(id)] {
+            return Err(Violation {
+                promise: Promise::UndoesLoneBadChange,
+                detail: format!("a lone change is {outcome:?}, and is followed by {later:?}"),
+            });
+        }
+        self.count(if quality.breaks_plain_hooks {
+            "judged: lone change that breaks a plain hook"
+        } else {
+            "judged: lone bad change"
+        });
+        self.await_completion(None)
     }
 
     /// Breaks one host for good, and requires a change to reach all others without any command.
@@ -72,7 +175,7 @@ impl World {
         {
             self.count("judged: undo beside a faulty host");
             self.instances[instance].cannot_restart_until = NEVER;
-            self.write(0, Version::default());
+            self.write_first_values(0);
         } else {
             self.count("judged: change beside a down host");
             if self.random.permille(500) {
@@ -84,7 +187,7 @@ impl World {
             if !self.is_visibly_down(self.hosts[host].hooks.start) {
                 self.power_off(host, NEVER);
             }
-            self.write_new(0, Effect::Good);
+            self.write_new(0, Quality::default());
         }
         self.await_completion(Some(host))
     }
@@ -101,6 +204,8 @@ impl World {
                 return Ok(());
             }
             if faulty.is_none() {
+                // An automatic undo may have restored an earlier mistake.
+                self.correct_mistakes();
                 self.resume_hosts();
                 self.return_missed_role();
                 self.resume_good_values(&overview);
@@ -187,7 +292,8 @@ impl World {
         let host = &self.hosts[number];
         let has_wanted_files = self.hooks[host.hooks.clone()].iter().all(|hook| {
             let wanted = self.deployments[hook.deployment].config;
-            hook.files == Some(wanted)
+            wanted.is_good()
+                && hook.files == Some(wanted)
                 && hook
                     .instance
                     .is_none_or(|id| self.instances[id].config == wanted)
@@ -205,7 +311,12 @@ impl World {
                     && listed.service_fault.is_none()
                     && !listed.is_drained
             });
+        let is_plain_hook_current = host
+            .plain_hook
+            .as_ref()
+            .is_none_or(|hook| hook.files == self.deployments[0].config.value);
         has_wanted_files
+            && is_plain_hook_current
             && passed.count() == host.hooks.len()
             && host.reboot.is_none()
             && self.is_back(number)

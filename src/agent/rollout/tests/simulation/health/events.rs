@@ -2,12 +2,13 @@
 
 use super::super::replica::Replica;
 use super::announcers::Stop;
-use super::checks::Violation;
+use super::checks::{ChangeHistories, Violation};
 use super::cluster::Sender;
 use super::config::{Effect, Version};
 use super::hosts::Reboot;
+use super::keys::{Keys, Quality};
 use super::services::Process;
-use super::{Millis, Rules, SECOND, World};
+use super::{Defect, Millis, Rules, SECOND, World};
 use crate::fleet::rollout::{Cause, Change, FleetRequest};
 
 /// The number of events in a run.
@@ -18,7 +19,7 @@ type Event = (&'static str, fn(&mut World, &Victim));
 
 pub(super) const CHANGES: [Event; 3] = [
     ("good value", |world, victim| {
-        world.write_new(victim.deployment, Effect::Good)
+        world.write_new(victim.deployment, Quality::default())
     }),
     ("bad value", World::write_mistake),
     ("reboot", |world, victim| {
@@ -30,8 +31,28 @@ pub(super) const CHANGES: [Event; 3] = [
     }),
 ];
 
-pub(super) const DISTURBANCES: [Event; 24] = [
-    ("undo", World::undo),
+pub(super) const DISTURBANCES: [Event; 29] = [
+    ("undo", |world, _| world.undo_recent_change()),
+    ("rerun of a killed job", |world, _| world.rerun_killed_job()),
+    ("overlapping changes", |world, victim| {
+        world.write_mistake(victim);
+        world.write_new(victim.deployment, Quality::default());
+    }),
+    ("value that breaks plain hooks", |world, _| {
+        world.write_new(0, Quality::BREAKS_PLAIN_HOOKS)
+    }),
+    ("broken plain hook", |world, victim| {
+        if let Some(hook) = &mut world.hosts[victim.host].plain_hook {
+            hook.broken_until = victim.until;
+        }
+    }),
+    ("rollout pause", |world, victim| {
+        let is_paused = world.random.permille(800);
+        world.set_pause(victim.deployment, is_paused);
+        if world.random.permille(400) {
+            world.undo_recent_change();
+        }
+    }),
     ("edited hook", World::edit_randomly),
     ("dead host", |world, victim| {
         world.power_off(victim.host, victim.until)
@@ -100,6 +121,8 @@ pub(super) struct Backup {
     time: Millis,
     replica: Replica,
     values: Vec<Version>,
+    keys: Keys,
+    changes: ChangeHistories,
     deadlines: Vec<Option<Millis>>,
 }
 
@@ -143,16 +166,19 @@ impl World {
         Ok(())
     }
 
-    pub(super) fn write_new(&mut self, deployment: usize, effect: Effect) {
-        let number = self.deployments[deployment].index;
-        self.write(deployment, Version { number, effect });
+    pub(super) fn set_pause(&mut self, deployment: usize, is_paused: bool) {
+        let group = self.deployments[deployment].group.clone();
+        self.send(FleetRequest::Pause { group, is_paused }, Sender::Nobody);
     }
 
-    pub(super) fn write(&mut self, deployment: usize, value: Version) {
+    /// Shows a new version of the keys to the hooks.
+    pub(super) fn publish(&mut self, deployment: usize, value: Version) {
+        let index = self.last_index() + 1;
         let written = &mut self.deployments[deployment];
         written.history.push(written.config.value);
         written.config.value = value;
-        written.index += 1;
+        written.index = index;
+        self.cluster.note_key_change();
         self.notify_hooks(deployment, SECOND);
     }
 
@@ -162,6 +188,7 @@ impl World {
         *file = Version {
             number: file.number + 1,
             effect,
+            ..Version::default()
         };
         self.notify_hooks(deployment, 5 * SECOND);
     }
@@ -215,13 +242,7 @@ impl World {
 
     fn write_mistake(&mut self, victim: &Victim) {
         let effect = self.deployments[victim.deployment].draw_mistake(&mut self.random);
-        self.write_new(victim.deployment, effect);
-    }
-
-    fn undo(&mut self, victim: &Victim) {
-        if let Some(previous) = self.deployments[victim.deployment].history.last() {
-            self.write(victim.deployment, *previous);
-        }
+        self.write_new(victim.deployment, effect.into());
     }
 
     fn edit_randomly(&mut self, victim: &Victim) {
@@ -231,7 +252,14 @@ impl World {
     }
 
     /// Leaves the cluster without a leader. Afterwards, the hosts do not all reconnect at once.
-    fn interrupt_cluster(&mut self, until: Millis) {
+    pub(super) fn interrupt_cluster(&mut self, until: Millis) {
+        if self.defect == Some(Defect::ForgetsOutcomes)
+            && let Replica::Decoded(state) = &mut self.cluster.replica
+        {
+            state.changes.clear();
+            state.last_change = 0;
+        }
+
         self.cluster.elect_leader();
         self.cluster.quorum_at = until;
         for host in &mut self.hosts {
@@ -241,14 +269,17 @@ impl World {
         }
     }
 
-    fn restart_members(&mut self) {
+    pub(super) fn restart_members(&mut self) {
         self.interrupt_cluster(self.now + 4 * SECOND);
         self.cluster.reports.clear();
+        self.cluster.hook_reports.hosts.clear();
     }
 
     fn back_up(&mut self) {
         self.backup = Some(Backup {
             time: self.now,
+            keys: self.keys.clone(),
+            changes: self.judge.changes.clone(),
             replica: self.cluster.replica.clone(),
             values: self
                 .deployments
@@ -276,7 +307,7 @@ impl World {
             .sum::<u64>()
             + 10;
         for (deployment, value) in backup.values.into_iter().enumerate() {
-            self.write(deployment, value);
+            self.publish(deployment, value);
             self.deployments[deployment].index = index;
         }
         for (instance, deadline) in self.instances.iter_mut().zip(backup.deadlines) {
@@ -286,6 +317,8 @@ impl World {
             hook.reads_at = Some(self.now);
         }
 
+        self.keys = backup.keys;
+        self.judge.changes = backup.changes;
         backup.replica.recover(index);
         self.store(backup.replica);
         self.note_lost_records(backup.time);

@@ -3,10 +3,13 @@
 use super::cluster::Sender;
 use super::config::Config;
 use super::hosts::Release;
+use super::progress::show_progress;
 use super::turns::RunningTurn;
 use super::{Millis, SECOND, World};
 use crate::agent::rollout::{Action, Machine, Options, Progress, Target};
-use crate::fleet::rollout::{Change, HookFacts, Obstacle, Request, Response, RolloutStep, Verdict};
+use crate::fleet::rollout::{
+    Change, HookFacts, HookProgress, Obstacle, Request, Response, RolloutStep, Verdict,
+};
 
 const REQUEST_TIMEOUT: Millis = 2 * SECOND;
 
@@ -19,6 +22,11 @@ pub(super) struct Hook {
     pub(super) files: Option<Config>,
     /// The last files that passed.
     pub(super) good: Option<Config>,
+    /// The files before those, while they may be the last that succeeded on the whole rollout.
+    pub(super) earlier: Option<Config>,
+    /// Whether its last rollback has chosen those earlier files.
+    pub(super) returns_to_earlier: bool,
+    pub(super) reported: HookProgress,
     /// Whether the files were replaced, and have not passed since.
     pub(super) is_command_pending: bool,
     /// The instances that were announced before the unfinished change, and must return.
@@ -34,7 +42,7 @@ pub(super) struct Hook {
     /// The time at which it notices changed keys or an edited file.
     pub(super) reads_at: Option<Millis>,
     pub(super) wanted: Config,
-    index: u64,
+    pub(super) index: u64,
     pub(super) turn: Option<RunningTurn>,
     /// The number of its last request.
     request: u64,
@@ -99,6 +107,9 @@ impl World {
 
         let hook = &mut self.hooks[id];
         hook.machine = None;
+        hook.returns_to_earlier = false;
+        hook.reported.attempt = None;
+        hook.reported.inability = Some("not running".to_owned());
         hook.response_deadline = None;
         hook.starts_at = self.now + downtime;
     }
@@ -206,6 +217,7 @@ impl World {
             at_once: Some(self.deployments[hook.deployment].at_once),
             recursive: true,
         };
+        hook.reported = HookProgress::default();
         hook.machine = Some(Machine::new(options, hook.progress.clone()));
         hook.reads_at = Some(self.now);
         self.describe_hook(id);
@@ -241,7 +253,12 @@ impl World {
         let now = self.instant();
         loop {
             let hook = &mut self.hooks[id];
-            match hook.machine().next(now) {
+            let machine = hook.machine.as_mut().expect("the hook runs");
+            let action = machine.next(now);
+            show_progress(&mut hook.reported, machine, hook.index);
+            hook.reported.is_edited = hook.good.is_none_or(|good| good.file != hook.wanted.file);
+
+            match action {
                 Action::Save(progress) => {
                     hook.progress = progress;
                     hook.machine().saved(Ok::<(), &str>(()), now);

@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use super::announcers::{Life, Stop};
 use super::cluster::Sender;
+use super::plain_hooks::PlainHook;
 use super::services::Process;
 use super::{Millis, SECOND, World};
 use crate::fleet::rollout::coordinator::AnnouncerState;
 use crate::fleet::rollout::{
-    Cause, Change, Obstacle, RebootRequest, StepOrigin, StepTrust, Verdict,
+    Cause, Change, HookProgress, Obstacle, RebootRequest, StepOrigin, StepTrust, Verdict,
 };
 
 /// The time for which a reboot waits for a host that goes first, and afterwards for its own services.
@@ -32,6 +33,7 @@ pub(super) struct Host {
     pub(super) release: Release,
     pub(super) instances: Range<usize>,
     pub(super) hooks: Range<usize>,
+    pub(super) plain_hook: Option<PlainHook>,
     /// The time of its next boot, while it is off.
     pub(super) off_until: Option<Millis>,
     pub(super) cut_off_until: Millis,
@@ -40,7 +42,9 @@ pub(super) struct Host {
     pub(super) reboot: Option<Reboot>,
     pub(super) report_lag: Millis,
     /// The reports on their way to the leader, each with the time of its arrival.
-    pub(super) reports: VecDeque<(Millis, Vec<AnnouncerState>)>,
+    pub(super) reports: VecDeque<(Millis, Vec<AnnouncerState>, Vec<HookProgress>)>,
+    /// The progress in the last report that has arrived.
+    pub(super) received_progress: Vec<HookProgress>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +87,7 @@ impl World {
             self.complete_queued_restart(hook);
             self.advance_hook(hook);
         }
+        self.advance_plain_hook(host);
         self.advance_reboot(host);
         self.send_report(host);
     }
@@ -97,6 +102,9 @@ impl World {
         for hook in self.hosts[host].hooks.clone() {
             self.kill_hook(hook, 0);
             self.hooks[hook].is_restart_queued = false;
+        }
+        if let Some(hook) = &mut self.hosts[host].plain_hook {
+            hook.kill();
         }
         for instance in &mut self.instances[self.hosts[host].instances.clone()] {
             instance.process = Process::Stopped;
@@ -224,16 +232,18 @@ impl World {
             .clone()
             .map(|id| self.announcer_state(id))
             .collect();
+        let progress = self.list_progress(host);
         let sender = &mut self.hosts[host];
         sender
             .reports
-            .push_back((self.now + sender.report_lag, states));
+            .push_back((self.now + sender.report_lag, states, progress));
 
-        if let Some((_, states)) = sender
+        if let Some((_, states, progress)) = sender
             .reports
-            .pop_front_if(|(arrival, _)| *arrival <= self.now)
+            .pop_front_if(|(arrival, ..)| *arrival <= self.now)
         {
             self.receive_report(host, &states);
+            self.receive_progress(host, progress);
         }
     }
 }

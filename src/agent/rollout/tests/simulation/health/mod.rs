@@ -1,7 +1,7 @@
 //! A seeded simulation that judges rollouts as a user would: by the true health of the services, and by their traffic.
 //!
 //! The coordinator, the machine of each hook and the machine of each turn are real. The `services`, their `announcers`, the
-//! `balancer`, the `hosts` and the `cluster` are models. A run injects random `events`, and then has an `ending` in which
+//! `balancer`, `hosts`, `keys` and `cluster` are models. A run injects random `events`, and then has an `ending` in which
 //! everything must finish. The `checks` use none of the rollout code, and `checks::allowances` states what they tolerate.
 //!
 //! `OXETCD_SEEDS=N` sets the number of seeds. `OXETCD_SEED=N` runs one seed and prints its trace.
@@ -16,6 +16,9 @@ mod ending;
 mod events;
 mod hooks;
 mod hosts;
+mod keys;
+mod plain_hooks;
+mod progress;
 mod services;
 mod trace;
 mod turns;
@@ -31,6 +34,8 @@ use self::config::{Config, Deployment, Service};
 use self::events::Backup;
 use self::hooks::Hook;
 use self::hosts::{Host, Release};
+use self::keys::{Keys, Quality};
+use self::plain_hooks::PlainHook;
 use self::services::{Instance, Process};
 use super::random::Random;
 use super::replica::Replica;
@@ -54,14 +59,31 @@ enum Rules {
     Version5,
 }
 
+/// A defect that a test plants around the coordinator, to show that the checks notice it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Defect {
+    HidesPlainHooks,
+    FreezesProgress,
+    HidesUntrackedKeys,
+    /// The history loses `--undo-on-failure`.
+    IgnoresUndoFlag,
+    /// A new leader decides all outcomes again.
+    ForgetsOutcomes,
+    IgnoresPause,
+}
+
 struct World {
     random: Random,
     rules: Rules,
+    defect: Option<Defect>,
     is_traced: bool,
     start: Instant,
     now: Millis,
     has_faults: bool,
     deployments: Vec<Deployment>,
+    keys: Keys,
+    /// The quality of each value that a key has had. A value is a position in this list.
+    qualities: Vec<Quality>,
     hosts: Vec<Host>,
     hooks: Vec<Hook>,
     instances: Vec<Instance>,
@@ -102,11 +124,14 @@ impl World {
         let mut world = Self {
             random,
             rules,
+            defect: None,
             is_traced: false,
             start: Instant::now(),
             now: 0,
             has_faults: false,
             deployments,
+            keys: Keys::default(),
+            qualities: vec![Quality::default()],
             hosts: Vec::new(),
             hooks: Vec::new(),
             instances: Vec::new(),
@@ -180,11 +205,13 @@ impl World {
         } else {
             0
         };
+        let has_plain_hook = release == Release::Current && self.random.permille(300);
         self.hosts.push(Host {
             name: format!("h{host}"),
             release,
             instances: first_instance..self.instances.len(),
             hooks: first_hook..self.hooks.len(),
+            plain_hook: has_plain_hook.then(PlainHook::default),
             off_until: Some(boot),
             report_lag: *self.random.pick(&[0, 0, STEP, checks::REPORT_LAG]),
             ..Host::default()
@@ -208,6 +235,7 @@ impl World {
             for host in (first..self.hosts.len()).chain(0..first) {
                 self.advance_host(host);
             }
+            self.record_changes();
             self.advance_cluster();
             self.advance_balancer();
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::announcers::{Life, STOP_DELAY, Stop, Withholding};
 use super::config::{Config, Effect};
 use super::hosts::Release;
+use super::progress::end_attempt;
 use super::services::Process;
 use super::{Millis, NEVER, SECOND, World};
 use crate::agent::rollout::Outcome;
@@ -38,6 +39,7 @@ pub(super) struct RunningTurn {
 impl World {
     pub(super) fn begin_change(&mut self, id: usize) {
         let config = self.hooks[id].wanted;
+        self.hooks[id].reported.attempt = Some(self.hooks[id].index);
         if config.effect() == Effect::Rejected {
             return self.end_change(id, Outcome::Untouched("the check failed".to_owned()));
         }
@@ -60,6 +62,7 @@ impl World {
                 (self.read_terms(id).is_degraded && has_verify).then(|| !self.passes_verify(id));
         }
 
+        self.keep_proven_files(id);
         self.hooks[id].has_run_rollback = false;
         let plan = TurnPlan {
             hold: Duration::from_millis(hold),
@@ -73,7 +76,6 @@ impl World {
         self.hooks[id].is_command_pending = true;
 
         let hook = &self.hooks[id];
-        let config = hook.good.expect("files that passed");
         let has_recovered = if self.deployments[hook.deployment].has_verify {
             self.passes_verify(id)
         } else {
@@ -83,6 +85,7 @@ impl World {
         };
 
         let is_resumed = hook.has_run_rollback && has_recovered;
+        let config = self.choose_rollback_files(id, is_resumed);
         let plan = TurnPlan {
             is_rollback: true,
             is_resumed,
@@ -160,6 +163,37 @@ impl World {
             self.check_restart(id, instance);
             self.start_service(instance);
         }
+    }
+
+    /// Drops the earlier files, unless they alone have the values that last succeeded on the whole rollout.
+    fn keep_proven_files(&mut self, id: usize) {
+        let hook = &mut self.hooks[id];
+        let proven = hook.machine().news().and_then(|news| news.proven.clone());
+        let is_proven = |files: Config| Some(files.value.number.to_string()) == proven;
+
+        let is_way_back = hook.earlier.is_some_and(is_proven)
+            && !hook.good.is_some_and(is_proven)
+            && hook.earlier != Some(hook.wanted);
+        if !is_way_back || self.hosts[hook.host].release != Release::Current {
+            hook.earlier = None;
+        }
+        hook.returns_to_earlier = false;
+    }
+
+    /// Chooses the earlier files or, if those have just failed, the last that passed on this host.
+    fn choose_rollback_files(&mut self, id: usize, is_resumed: bool) -> Config {
+        let hook = &mut self.hooks[id];
+        if !is_resumed {
+            hook.returns_to_earlier = !hook.returns_to_earlier;
+        }
+
+        if hook.returns_to_earlier
+            && let Some(earlier) = hook.earlier
+        {
+            self.count("rollback past passed files");
+            return earlier;
+        }
+        hook.good.expect("files that passed")
     }
 
     fn note_owed_services(&mut self, id: usize) {
@@ -249,6 +283,13 @@ impl World {
 
         let outcome = match end {
             TurnEnd::Passed | TurnEnd::PassedWithout(_) => {
+                if hook.files != hook.good {
+                    hook.earlier = if running.is_rollback {
+                        None
+                    } else {
+                        hook.earlier.or(hook.good)
+                    };
+                }
                 hook.good = hook.files;
                 hook.is_command_pending = false;
                 Outcome::Passed
@@ -286,7 +327,10 @@ impl World {
     fn end_change(&mut self, id: usize, outcome: Outcome) {
         let now = self.instant();
         self.check_outcome(id, &outcome);
-        self.hooks[id].machine().applied(outcome, now);
+
+        let hook = &mut self.hooks[id];
+        end_attempt(&mut hook.reported, hook.index, &outcome);
+        hook.machine().applied(outcome, now);
         self.show_target(id);
     }
 

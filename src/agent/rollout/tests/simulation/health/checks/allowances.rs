@@ -6,6 +6,7 @@ use super::super::hosts::Release;
 use super::super::{Millis, SECOND, STEP, World};
 use super::Judge;
 use super::history::Grant;
+use crate::fleet::rollout::Cause;
 
 /// The longest time that a report takes to reach the leader.
 pub(crate) const REPORT_LAG: Millis = SECOND;
@@ -14,7 +15,13 @@ pub(crate) const REPORT_LAG: Millis = SECOND;
 pub(crate) const FINISH_LIMIT: Millis = 600 * SECOND;
 
 /// The time after which the manual calls a host silent.
-const SILENCE: Millis = 10 * SECOND;
+pub(super) const SILENCE: Millis = 10 * SECOND;
+
+/// The time in which a hook's step reaches the cluster, even if some requests are lost.
+const STEP_DELAY: Millis = 8 * SECOND;
+
+/// The time in which an idle hook repeats its last step.
+const STEP_INTERVAL: Millis = 30 * SECOND + STEP_DELAY;
 
 impl Judge {
     /// Returns whether the cluster must know that the fleet has run the first values. Cluster version 5 keeps no such list.
@@ -226,7 +233,10 @@ impl World {
                 fault_end > self.judge.instances[id].restarted_at
                     || self.judge.instances[id].failed_start_at >= since
             } else {
-                fault_end + self.detection_delay(id) >= since
+                let is_withheld_as_faulty = self.instances[id].config.effect()
+                    == Effect::WrongResponses
+                    && self.is_kept_out(id);
+                is_withheld_as_faulty || fault_end + self.detection_delay(id) >= since
             }
         });
 
@@ -428,6 +438,64 @@ impl World {
             || self.is_void(hook.host, grant)
             || self.was_away(hook.host, grant.time)
             || self.was_away(self.hooks[asking].host, grant.time)
+    }
+
+    /// Returns whether the cluster may not have known a host's hooks at the time of a change: the host was silent or new, or
+    /// its records were removed.
+    pub(super) fn may_not_know_hooks(&self, host: usize, changed_at: Millis) -> bool {
+        let history = &self.judge.hosts[host];
+        let lost_at = history.dismissed_at.max(self.judge.records_lost_at);
+        let was_forgotten = lost_at > 0 && lost_at + STEP_INTERVAL >= changed_at;
+        was_forgotten || history.silent_at > 0 && history.silent_at + STEP_DELAY >= changed_at
+    }
+
+    /// Returns whether the outcome of a change need not cover a host.
+    pub(super) fn may_leave_out(&self, host: usize, changed_at: Millis) -> bool {
+        self.has_drain(host, Cause::Operator) || self.may_not_know_hooks(host, changed_at)
+    }
+
+    /// Returns whether the cluster may hold the state of a host's services against its present files.
+    pub(super) fn may_seem_harmed(&self, hook: usize) -> bool {
+        let host = &self.hosts[self.hooks[hook].host];
+        let is_unheard =
+            host.release != Release::Current && !self.is_connected(self.hooks[hook].host);
+        is_unheard
+            || host
+                .instances
+                .clone()
+                .any(|id| self.judge.instances[id].fault.end == self.now)
+    }
+
+    /// Returns whether an updated host is no longer observed, because something else has taken its service out or an operator
+    /// has resumed the rollout.
+    pub(super) fn may_overlook_loss(&self, id: usize) -> bool {
+        let hook = &self.hooks[id];
+        let granted = self.judge.grants[id].time;
+        let had_other_turn = self.hosts[hook.host]
+            .hooks
+            .clone()
+            .any(|other| self.judge.grants[other].time > granted && !self.names_services(other));
+
+        // If one of several services was down already, nothing shows that it belongs to the hook.
+        let is_ambiguous = self.list_affected(id).len() > 1 && !self.judge.grants[id].was_healthy;
+        is_ambiguous
+            || had_other_turn
+            || self.was_away(hook.host, granted)
+            || self.judge.deployments[hook.deployment].resumed_at >= granted
+    }
+
+    /// Returns whether a bad value of the first deployment may show only after all hosts have passed.
+    pub(crate) fn may_fail_late(&self, effect: Effect) -> bool {
+        matches!(effect, Effect::DiesAfter(_) | Effect::CrashLoop)
+            || effect == Effect::NeverWorks && self.may_hide_restart(0)
+    }
+
+    /// Returns whether a value may be among the last good ones, which a pause denies no host.
+    pub(super) fn may_have_missed_value(&self, hook: usize, key: usize, value: usize) -> bool {
+        self.judge.deployments[self.hooks[hook].deployment]
+            .passed
+            .iter()
+            .any(|passed| passed.value.keys[key] == value)
     }
 
     fn was_away(&self, host: usize, since: Millis) -> bool {

@@ -34,6 +34,10 @@ impl World {
             });
         }
 
+        if matches!(outcome, Outcome::Failed(_) | Outcome::Untouched(_)) {
+            self.note_failed_files(hook, config);
+        }
+
         let has_passed = matches!(outcome, Outcome::Passed);
         if self.has_visibly_killed_service(hook) {
             self.count("judged: death in a turn");

@@ -3,6 +3,7 @@
 use super::super::config::{Config, Service};
 use super::super::services::Process;
 use super::super::{Millis, STEP, World};
+use super::allowances::{REPORT_LAG, SILENCE};
 use crate::fleet::rollout::{Cause, Group};
 
 /// The last period in which a condition has held.
@@ -39,6 +40,9 @@ pub(super) struct InstanceHistory {
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostHistory {
     pub(super) disconnected_at: Millis,
+    unheard: Period,
+    /// The last time at which it had sent nothing for long enough to count as silent.
+    pub(super) silent_at: Millis,
     /// The last time at which it was drained for any cause.
     pub(super) drained_at: Millis,
     /// The last time at which an operator drained, released or forgot it, which ends its turns.
@@ -66,6 +70,8 @@ pub(super) struct Grant {
     override_for: Option<Config>,
     pub(super) has_reported_failure: bool,
     pub(super) rollbacks: u32,
+    /// Whether the same files were granted before, for example with a response that was lost.
+    pub(super) is_repeated: bool,
 }
 
 impl Period {
@@ -87,6 +93,16 @@ impl Period {
 impl World {
     pub(crate) fn record_history(&mut self) {
         for host in 0..self.hosts.len() {
+            let is_unheard = !self.is_connected(host);
+            let history = &mut self.judge.hosts[host];
+            history.unheard.record(is_unheard, self.now);
+            if history
+                .unheard
+                .has_lasted(SILENCE - 2 * REPORT_LAG, self.now)
+            {
+                history.silent_at = self.now;
+            }
+
             if !self.is_connected(host) {
                 self.judge.hosts[host].disconnected_at = self.now;
             }
@@ -176,6 +192,7 @@ impl World {
             override_for: earlier.override_for,
             has_reported_failure: false,
             rollbacks: 0,
+            is_repeated: earlier.config == config,
         };
     }
 
@@ -232,6 +249,14 @@ impl World {
         }
     }
 
+    pub(super) fn note_pause(&mut self, group: &Group, is_paused: bool) {
+        for (deployment, history) in self.deployments.iter().zip(&mut self.judge.deployments) {
+            if deployment.group == *group {
+                history.is_paused = is_paused;
+            }
+        }
+    }
+
     pub(crate) fn note_deliberate_stop(&mut self, id: usize) {
         self.judge.instances[id].is_stopped = true;
         self.forget_instance(id);
@@ -252,6 +277,7 @@ impl World {
         }
         for (deployment, history) in self.deployments.iter().zip(&mut self.judge.deployments) {
             history.failed_on = None;
+            history.is_paused = false;
             history.shown_halt = self.cluster.replica.find_halt(&deployment.group);
         }
     }

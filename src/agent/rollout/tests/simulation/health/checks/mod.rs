@@ -1,16 +1,18 @@
 //! The promises to the user. The checks see the true state of the models, the requests with their responses, and the halts
-//! that `etcdctl rollout status` shows. They call none of the rollout code.
+//! and outcomes that `etcdctl` shows. They call none of the rollout code.
 
 mod allowances;
 mod availability;
 mod blame;
 mod history;
+mod outcomes;
 mod spread;
 
 use std::collections::BTreeSet;
 
 pub(super) use self::allowances::{FINISH_LIMIT, REPORT_LAG};
 use self::history::{Grant, HostHistory, InstanceHistory, Period};
+pub(super) use self::outcomes::ChangeHistories;
 use super::cluster::{Message, Sender};
 use super::config::Config;
 use super::{Millis, Rules, World};
@@ -38,6 +40,18 @@ pub(super) enum Promise {
     StopsAfterLateFailure,
     /// All changes and reboots finish once the faults stop, and one faulty host blocks no other.
     Finishes,
+    /// When a change succeeds, all hooks have passed with it, and it has killed no service.
+    SucceedsTruly,
+    /// A good change is undone only if a hook has failed with it, and with nothing else that was untried.
+    UndoesOnlySuspects,
+    /// In a healthy fleet, a lone bad change is undone exactly once, and a good one succeeds.
+    UndoesLoneBadChange,
+    /// An outcome is final.
+    KeepsOutcome,
+    /// Every change gets an outcome once the faults stop.
+    DecidesOutcome,
+    /// A paused rollout spreads no new value.
+    RespectsPause,
 }
 
 #[derive(Debug)]
@@ -50,6 +64,7 @@ pub(super) struct Violation {
 #[derive(Default)]
 pub(super) struct Judge {
     pub(super) violation: Option<Violation>,
+    pub(super) changes: ChangeHistories,
     instances: Vec<InstanceHistory>,
     hosts: Vec<HostHistory>,
     /// The last turn of each hook.
@@ -73,6 +88,7 @@ struct DeploymentHistory {
     /// The host and the value of the halt that the status shows.
     shown_halt: Option<(String, String)>,
     resumed_at: Millis,
+    is_paused: bool,
 }
 
 impl Judge {
@@ -102,6 +118,7 @@ impl World {
 
         match &message.request {
             FleetRequest::Change(change) => self.check_change(change, message.sender, response),
+            FleetRequest::Pause { group, is_paused } => self.note_pause(group, *is_paused),
             FleetRequest::ForcedDrain { host, .. } => self.note_drain(self.find_host(host)),
             FleetRequest::Override { host, group } => {
                 self.note_override(self.find_host(host), group.as_ref())
@@ -118,6 +135,7 @@ impl World {
                     RolloutStep::Ask { .. } => {
                         self.note_turn_grant(hook, wanted);
                         self.check_grant(hook);
+                        self.check_pause(hook);
                     }
                     RolloutStep::Failed { view, .. } => self.note_failure(hook, view),
                     RolloutStep::Applied { .. }
@@ -157,6 +175,7 @@ impl World {
             {
                 Some("halted") => "wait: halt",
                 Some("last-instance") => "wait: last instance",
+                Some("paused") => "wait: pause",
                 Some("canary") => "wait: canary",
                 Some("lost-service") => "wait: lost service",
                 Some("failing-follower") => "wait: failing follower",

@@ -1,0 +1,107 @@
+//! The progress of the hooks in the reports of their hosts.
+
+use super::hosts::Release;
+use super::{Defect, World};
+use crate::agent::rollout::{Machine, Outcome, Status};
+use crate::fleet::rollout::coordinator::{ReportedHook, SILENCE};
+use crate::fleet::rollout::{Group, HookProgress, KeyScope};
+
+/// Updates the progress between two actions. `index` is that of the keys which the hook has read.
+pub(super) fn show_progress(progress: &mut HookProgress, machine: &Machine, index: u64) {
+    progress.attempt = None;
+    progress.inability = machine.find_inability().cloned();
+
+    if !machine.is_current()
+        && let Some(mut failure) = machine.find_failure()
+    {
+        if let Some(earlier) = &progress.failure {
+            failure.first_index = failure.first_index.min(earlier.first_index);
+        }
+        progress.failure = Some(failure);
+    } else if machine.status() == Status::UpToDate {
+        progress.applied = index;
+        progress.failure = None;
+    }
+}
+
+pub(super) fn end_attempt(progress: &mut HookProgress, index: u64, outcome: &Outcome) {
+    match outcome {
+        Outcome::Passed => {
+            progress.applied = index;
+            progress.failure = None;
+        }
+        Outcome::Untouched(_) | Outcome::Failed(_) | Outcome::Superseded => {
+            progress.abandoned = Some(index)
+        }
+        Outcome::Unable(_) | Outcome::Postponed(_) => {}
+    }
+}
+
+impl World {
+    /// Lists the progress of a host's hooks, without their keys. The hook without `rollout` comes last.
+    pub(super) fn list_progress(&self, host: usize) -> Vec<HookProgress> {
+        let host = &self.hosts[host];
+        if host.release != Release::Current {
+            return Vec::new();
+        }
+
+        let mut list = Vec::from_iter(
+            self.hooks[host.hooks.clone()]
+                .iter()
+                .map(|hook| hook.reported.clone()),
+        );
+        if let Some(hook) = &host.plain_hook {
+            match self.defect {
+                Some(Defect::HidesPlainHooks) => {}
+                Some(Defect::FreezesProgress) => list.push(HookProgress::default()),
+                Some(_) | None => list.push(hook.reported.clone()),
+            }
+        }
+        list
+    }
+
+    pub(super) fn receive_progress(&mut self, host: usize, list: Vec<HookProgress>) {
+        let host = &mut self.hosts[host];
+        let reports = &mut self.cluster.hook_reports.hosts;
+        if host.received_progress == list && reports.contains_key(&host.name) {
+            return;
+        }
+        host.received_progress.clone_from(&list);
+
+        let report = reports.entry(host.name.clone()).or_default();
+        for (number, mut progress) in list.into_iter().enumerate() {
+            let group = match self.deployments.get(number) {
+                Some(deployment) => deployment.group.clone(),
+                None => Group {
+                    hook: "plain".to_owned(),
+                    ..self.deployments[0].group.clone()
+                },
+            };
+            progress.has_rollout = number < self.deployments.len();
+            progress.scope = KeyScope {
+                api: group.api,
+                keys: vec![group.key.clone()],
+                recursive: true,
+            };
+            report.hooks.insert(
+                group,
+                ReportedHook {
+                    progress,
+                    is_trusted: true,
+                },
+            );
+        }
+    }
+
+    /// Marks the reports that are old or may be missing, as a member does.
+    pub(super) fn rate_reports(&mut self) {
+        let cluster = &mut self.cluster;
+        let has_listened = u128::from(self.now - cluster.quorum_at) >= SILENCE.as_millis();
+
+        cluster.hook_reports.is_incomplete =
+            !has_listened && cluster.reports.len() < self.hosts.len();
+        for (name, report) in &mut cluster.hook_reports.hosts {
+            report.is_silent = has_listened && cluster.reports[name].age >= SILENCE;
+        }
+    }
+}

@@ -46,6 +46,7 @@ static FILES: &[File] = &[
     file!("changes.js", JAVASCRIPT),
     file!("cluster.js", JAVASCRIPT),
     file!("dialogs.js", JAVASCRIPT),
+    file!("outcome.js", JAVASCRIPT),
     file!("dom.js", JAVASCRIPT),
     file!("edit.js", JAVASCRIPT),
     file!("history.js", JAVASCRIPT),

@@ -2,7 +2,8 @@
 // The replicated history of both keyspaces: changes with their time, caller and message.
 
 import { ApiError, send } from './api.js';
-import { byId, element, formatPlural, showMessage } from './dom.js';
+import { byId, element, formatPlural, setText, showMessage } from './dom.js';
+import { describeOutcome } from './outcome.js';
 import { messageOf } from './v3/api.js';
 import { fromText, toDisplay, toEscaped, toText } from './v3/bytes.js';
 import { showDifference } from './value.js';
@@ -20,6 +21,9 @@ import { showDifference } from './value.js';
  * @property {string} [message]
  * @property {string} [file]
  * @property {number} [undoes]
+ * @property {import('./outcome.js').Outcome} [outcome]
+ * @property {number} [undoneBy]
+ * @property {boolean} [isSecret]
  * @property {number} keyCount
  * @property {KeyDiff[]} keys
  * @property {boolean} hasValues
@@ -37,7 +41,7 @@ const KEYS_MAX = 10;
 const TIMEOUT = 10_000;
 const PAUSE = 500;
 
-/** The time before a failed request is repeated, in milliseconds. */
+/** The time before a request is repeated after a failure or for a pending outcome, in milliseconds. */
 const RETRY_PAUSE = 1500;
 
 /** @type {(error: unknown) => boolean} */
@@ -80,6 +84,8 @@ export function createRecorded(change, only) {
   const keys = only ? [only] : change.keys.slice(0, KEYS_MAX);
   const omitted = only ? 0 : change.keyCount - keys.length;
   const action = undoes ? `undo of ${undoes}` : change.action;
+  const gap = change.isSecret ? 'The values of this change are secret.' : 'Not all values of this change are kept.';
+
   const summary = element(
     'summary',
     {},
@@ -88,6 +94,8 @@ export function createRecorded(change, only) {
     element('strong', {}, element('bdi', {}, by)),
     claim && element('span', { class: 'hint' }, ' (claims to be ', element('bdi', {}, claim), ')'),
     element('span', { class: 'hint' }, ` change ${id}, ${action} `, file && element('bdi', {}, file)),
+    ' ',
+    element('span', { class: 'outcome' }, describeOutcome(change)),
     message && element('span', { class: 'message' }, display(message)),
   );
   return element(
@@ -98,7 +106,7 @@ export function createRecorded(change, only) {
       only ? null : element('p', { class: 'code' }, toEscaped(toBytes(key))),
       change.hasValues ? showDifference(display(before), display(after)) : null,
     ]),
-    change.hasValues && !change.isPartial ? null : createHint('Not all values of this change are kept.'),
+    change.hasValues && !change.isPartial ? null : createHint(gap),
     omitted > 0 ? createHint(`${formatPlural(omitted, 'more key')}: etcdctl history --show ${id}`) : null,
   );
 }
@@ -150,6 +158,12 @@ export class RecordedChanges {
         if (resets === this.#resets) {
           if (page) this.#draw(page);
           else this.#part('section').hidden = true;
+
+          // An outcome changes no key, so no event announces it.
+          if (page?.changes.some(({ outcome }) => outcome?.kind === 'in-progress')) {
+            this.#isOutdated = true;
+            pause = RETRY_PAUSE;
+          }
         }
       } catch (error) {
         if (resets === this.#resets) {
@@ -183,7 +197,9 @@ export class RecordedChanges {
       const own = change.keys.find(({ key }) => toBytes(key) === this.#key);
       if (!own) continue;
       const open = this.#rows.size === 0;
-      this.#rows.set(change.id, known.get(change.id) ?? element('li', {}, Object.assign(createRecorded(change, own), { open })));
+      const row = known.get(change.id) ?? element('li', {}, Object.assign(createRecorded(change, own), { open }));
+      setText(/** @type {HTMLElement} */ (row.querySelector('.outcome')), describeOutcome(change));
+      this.#rows.set(change.id, row);
     }
     // Rows that stay are not moved, which would take the focus from them.
     known.forEach((row, id) => this.#rows.has(id) || row.remove());

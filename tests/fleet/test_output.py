@@ -5,12 +5,17 @@ import json
 import pytest
 from fixture.fleet import Fleet, connect, request
 from fixture.hooks import HookHost
+from fixture.journal import LOG, install_journal
+from fixture.keys_file import Checkout
 from fixture.processes import TIMEOUT, wait_for
 
 SECRET = "Zq7xK2vW9pLm4TbY"
 
 # It prints the secret, and fails if the file has the name of the step as its value.
 SCRIPT = 'echo "{step} uses $PASSWORD"; ! grep -qx {step} {file}'
+
+# With the value `template`, its error quotes the secret.
+TEMPLATE = "{% set value = get('KEY/value') %}{{ get('KEY/' ~ env('PASSWORD')) if value == 'template' else value }}"
 
 
 @pytest.fixture(scope="module")
@@ -28,16 +33,21 @@ def reader(fleet):
     return fleet.add_client("ci", "reader")
 
 
-def start_hook(processes, daemon, keys, **settings):
+def start_hook(processes, daemon, keys, *, has_rollout=True, **settings):
     host = HookHost(daemon.fleet.programs, processes, daemon.label, f"unix://{daemon.socket}")
+    install_journal(host)
+    (host.folder / LOG).write_text(f"the service uses {SECRET}\n")
+
     check = SCRIPT.format(step="check", file="{{path}}")
     host.configure(
         key=keys,
-        templates=[{"dest": str(host.file), "inline": "{{ get('" + keys[0] + "/value') }}", "check": check}],
+        templates=[{"dest": str(host.file), "inline": TEMPLATE.replace("KEY", keys[0]), "check": check}],
+        check=SCRIPT.format(step="joint-check", file="app.conf"),
         command=SCRIPT.format(step="command", file="app.conf"),
         verify=SCRIPT.format(step="verify", file="app.conf"),
         environment={"PASSWORD": SECRET},
-        rollout={"at-once": 1},
+        rollout={"at-once": 1} if has_rollout else None,
+        services=["web"],
         timeout=5,
         **settings,
     )
@@ -53,6 +63,12 @@ def read_halt(stream, key):
     return next(rollout["halt"] for rollout in json.loads(text)["rollouts"] if rollout["key"] == key)
 
 
+def read_failures(stream, host):
+    status, text = request(stream, "GET", f"/v2/fleet/failures?host={host.name}")
+    assert status == 200, text
+    return text
+
+
 def fail_step(member, key, step):
     """Make a step fail, and return the halt as root first sees it."""
 
@@ -66,7 +82,8 @@ def fail_step(member, key, step):
 
 def check_no_leak(fleet, reader):
     for member in fleet.members:
-        for path in "/v2/fleet", "/v2/local/report", "/v2/hosts", "/v2/history", "/metrics":
+        failures = f"/v2/fleet/failures?host={fleet.members[0].label}"
+        for path in "/v2/fleet", failures, "/v2/local/report", "/v2/hosts", "/v2/history?values=true", "/metrics":
             assert SECRET not in request(connect(member.port, reader), "GET", path)[1], path
         assert SECRET not in request(member.as_root(), "GET", "/metrics")[1]
         assert SECRET not in fleet.processes.read_log(member.label)
@@ -94,6 +111,30 @@ def test_only_root_reads_the_output_of_any_step(fleet, reader, processes):
     check_no_leak(fleet, reader)
 
 
+def test_outcomes_and_history_have_no_output_and_root_reads_it_after_the_undo(fleet, reader, processes):
+    member = fleet.members[0]
+    site = Checkout(fleet.programs, processes.folder, options=["-C", f"unix://{member.socket}"])
+    site.apply({"value": "good"})
+    host = start_hook(processes, member, ["/config/app"], has_rollout=False)
+    wait_for(lambda: "/config/app" in request(member.as_root(), "GET", "/v2/fleet")[1], "the hook is reported")
+
+    for step in "template", "check", "joint-check", "command", "verify":
+        job = site.attempt("apply", site.write({"value": step}), "--undo-on-failure", "--no-values")
+        assert job.returncode == 5 and SECRET not in job.stdout + job.stderr, job
+        host.wait_for("up to date", "good")
+
+        shown = site.ctl("host", "show", host.name)
+        assert (SECRET if step == "template" else f"| {step} uses {SECRET}") in shown
+        assert (f"| the service uses {SECRET}" in shown) == (step in ("command", "verify"))
+        [failure] = json.loads(read_failures(connect(member.port, reader), host))
+        assert failure["isOutputWithheld"] and SECRET not in json.dumps(failure)
+
+    changes = site.list_changes()
+    assert [change.get("outcome", {}).get("kind") for change in changes].count("failed") == 5
+    assert SECRET not in json.dumps(changes) + (host.state / "app.status").read_text()
+    check_no_leak(fleet, reader)
+
+
 @pytest.mark.parametrize(
     ("setting", "keys", "audience"),
     [
@@ -106,9 +147,15 @@ def test_the_hook_chooses_the_audience(fleet, reader, processes, setting, keys, 
     member = fleet.members[2]
     host = start_hook(processes, fleet.members[1], keys, show_output=setting)
 
+    wait_for(lambda: read_failures(member.as_root(), host) == "[]", "the report of the previous case is replaced")
+
     halts = {"root": fail_step(member, keys[0], "check"), "reader": read_halt(connect(member.port, reader), keys[0])}
     assert [caller for caller, halt in halts.items() if SECRET in json.dumps(halt)] == audience
     assert SECRET in host.read_log()
+
+    wait_for(lambda: '"check"' in read_failures(member.as_root(), host), "the failure is reported")
+    streams = {"root": member.as_root(), "reader": connect(member.port, reader)}
+    assert [caller for caller, stream in streams.items() if SECRET in read_failures(stream, host)] == audience
 
     # Leave no turn behind, because the next case uses the same host.
     host.process.terminate()

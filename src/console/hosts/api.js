@@ -57,6 +57,8 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {string | null} [output]
  * @property {boolean} [isOutputWithheld]
  * @property {string} [resumeCommand]
+ * @property {import('../outcome.js').Suspect[]} [suspects]
+ * @typedef {{hook: string, step: string, reason: string, time: number, output: string | null}} Failure
  * @typedef {object} Rollout
  * @property {'v2' | 'v3'} api
  * @property {string} key
@@ -64,6 +66,8 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {number} atOnce
  * @property {string[]} [keys]
  * @property {Halt | null} halt
+ * @property {number} [pausedAt] In seconds since 1970.
+ * @property {{id: number, outcome: import('../outcome.js').Outcome}} [lastChange]
  * @property {Registration[]} hosts
  * @property {HTMLDetailsElement | null} [change] The last recorded change of its keys.
  */
@@ -78,14 +82,20 @@ const read = async (path) => (await send(path, { signal: AbortSignal.timeout(TIM
 export const readFleet = () => read('/v2/fleet');
 
 /**
- * Reads the rollouts, with the change that each is about. That is taken from `known` while the index stays the same.
+ * Reads the last failure of each hook of a host.
+ * @type {(host: string) => Promise<Failure[]>}
+ */
+export const readFailures = (host) => read(`/v2/fleet/failures?${new URLSearchParams({ host })}`);
+
+/**
+ * Reads the rollouts, with the change that each is about. That is taken from `known` while the index and the outcome stay the same.
  * @type {(known: Rollout[]) => Promise<Overview>}
  */
 export async function readRollouts(known) {
   /** @type {Overview} */
   const overview = await read('/v2/rollouts');
   /** @param {Rollout} rollout */
-  const identify = (rollout) => JSON.stringify([rollout.api, rollout.keys, findIndex(rollout)]);
+  const identify = (rollout) => JSON.stringify([rollout.api, rollout.keys, findIndex(rollout), rollout.lastChange]);
   const changes = new Map(known.map((rollout) => [identify(rollout), rollout.change]));
 
   const rollouts = await Promise.all(overview.rollouts.map(async (rollout) => {

@@ -2,6 +2,7 @@
 // One host, beside the list.
 
 import { element } from '../dom.js';
+import { formatTime } from '../recorded.js';
 import { createLines, createMark } from './elements.js';
 import { createItem, formatSeen } from './lists.js';
 import { describeHalt } from './rollouts.js';
@@ -12,9 +13,10 @@ import { describeHalt } from './rollouts.js';
  * Creates the sections that describe a host.
  * @param {import('./api.js').Host} host
  * @param {import('./api.js').Rollout[]} rollouts
+ * @param {import('./api.js').Failure[]} failures
  * @returns {HTMLElement[]}
  */
-export function describeHost(host, rollouts) {
+export function describeHost(host, rollouts, failures) {
   const own = rollouts.filter(({ hosts }) => hosts.some(({ name }) => name === host.name));
   const halts = own.flatMap(({ halt }) => (halt ? [describeHalt(halt)] : []));
   const { enrolment, drain, certificateExpiry: expiry } = host;
@@ -38,11 +40,22 @@ export function describeHost(host, rollouts) {
       element('div', {}, element('dt', {}, name), element('dd', {}, fact ?? 'unknown'))))),
     section('Problems', host.problems.map(({ level, text }) => createMark(level, text))),
     section('Hooks', host.hooks.map(describeItem)),
+    ...(failures.length > 0 ? [section('Last failures', failures.map(describeFailure))] : []),
     section('Rollouts', [...host.rollouts.map(describeItem), ...halts]),
     section('Services', host.services.map(describeItem)),
     section('Locks', host.locks.map(describeItem)),
     section('Backups', host.backups.map(describeItem)),
   ];
+}
+
+/** @param {import('./api.js').Failure} failure */
+function describeFailure({ hook, step, reason, time, output }) {
+  return element(
+    'div',
+    { class: 'failure' },
+    `${hook}: at ${formatTime(time * 1000)}, in the step ${step}: ${reason}`,
+    output && element('pre', { class: 'value', tabindex: '0' }, output),
+  );
 }
 
 /** @param {Item} item */

@@ -2,6 +2,7 @@
 // The list of rollouts. A record outlives its host, so only a current report confirms it.
 
 import { element, formatCount, formatPlural } from '../dom.js';
+import { describeSuspects } from '../outcome.js';
 import { toHash as toTreeHash } from '../paths.js';
 import { formatTime } from '../recorded.js';
 import { fromText } from '../v3/bytes.js';
@@ -38,7 +39,7 @@ export function listRollouts(overview, hosts) {
 }
 
 /** @type {(rollout: Rollout, byName: Map<string, Host>) => import('./elements.js').Group} */
-function createGroup({ api, key, hook, atOnce, halt, hosts, change }, byName) {
+function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, byName) {
   const index = Math.max(...hosts.map((host) => host.index));
   const latest = hosts.find((host) => host.index === index && host.state !== NO_STATE)?.state;
   const files = [...new Set(hosts.map(({ file }) => file).filter(Boolean))];
@@ -62,6 +63,7 @@ function createGroup({ api, key, hook, atOnce, halt, hosts, change }, byName) {
     api === 'v3' ? ' on the v3 key ' : ' on ',
     element('a', { href, class: 'code' }, key),
     `, ${formatCount(atOnce)} at once: applied on ${formatCount(applied)} of ${formatPlural(hosts.length, 'host')}`,
+    pausedAt ? element('p', {}, createMark('warning', `Paused since ${formatTime(pausedAt * 1000)}, until "etcdctl rollout unpause".`)) : null,
     halt && describeHalt(halt),
     files.length > 1 ? element('p', {}, createMark('warning', 'The hook files of its hosts differ.')) : null,
     change ? showChange(change, Boolean(halt)) : null,
@@ -74,7 +76,7 @@ function createGroup({ api, key, hook, atOnce, halt, hosts, change }, byName) {
  * @param {import('./api.js').Halt} halt
  * @returns {HTMLElement}
  */
-export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, resumeCommand }) {
+export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, resumeCommand }) {
   const when = time ? formatTime(time * 1000) : `index ${index}`;
   return element(
     'div',
@@ -82,6 +84,7 @@ export function describeHalt({ host, index, state, reason, time, step, output, i
     createMark('problem', `Halted by ${host} at ${when}${step ? `, in the step ${step}` : ''}: ${reason}`),
     output && element('pre', { class: 'value', tabindex: '0' }, output),
     isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
+    suspects?.length ? element('p', {}, `Suspects: ${describeSuspects(suspects)}`) : null,
     resumeCommand && createAdvice('Correct the keys or the hook file, or try again', resumeCommand),
   );
 }

@@ -4,7 +4,7 @@
 import { ApiError } from '../api.js';
 import { byId, element, setText, showMessage } from '../dom.js';
 import { messageOf } from '../v3/api.js';
-import { readFleet, readRollouts } from './api.js';
+import { readFailures, readFleet, readRollouts } from './api.js';
 import { createTable, patch, toHash } from './elements.js';
 import { listHosts, listLocks, listServices } from './lists.js';
 import { describeHost } from './panel.js';
@@ -43,6 +43,8 @@ export class HostsView {
   #fleet = null;
   /** @type {import('./api.js').Overview | null} */
   #overview = null;
+  /** @type {import('./api.js').Failure[]} The last failures of the open host. */
+  #failures = [];
   #requests = 0;
   #timer = 0;
   #filter = /** @type {HTMLInputElement} */ (part('filter'));
@@ -80,8 +82,11 @@ export class HostsView {
     part('main').hidden = false;
     for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
     if (list !== 'rollouts') this.#overview = null;
+
+    const isOtherHost = this.#place.host !== previous?.host;
+    if (isOtherHost) this.#failures = [];
     this.#draw();
-    if (list !== previous?.list || (this.#place.host && !this.#overview)) this.#poll();
+    if (list !== previous?.list || (this.#place.host && (isOtherHost || !this.#overview))) this.#poll();
     if (!this.#place.host && previous?.host) this.#listLinks().find((link) => link.textContent === previous.host)?.focus();
   }
 
@@ -97,6 +102,7 @@ export class HostsView {
 
   #forget() {
     [this.#fleet, this.#overview] = [null, null];
+    this.#failures = [];
     this.#requests += 1;
     showMessage(part('notice'), null);
   }
@@ -107,11 +113,18 @@ export class HostsView {
     this.#requests += 1;
     const request = this.#requests;
     const needsRollouts = this.#place.list === 'rollouts' || this.#place.host;
-    const [fleet, rollouts] = await Promise.allSettled([readFleet(), needsRollouts ? readRollouts(this.#overview?.rollouts ?? []) : null]);
+    const [fleet, rollouts, failures] = await Promise.allSettled([
+      readFleet(),
+      needsRollouts ? readRollouts(this.#overview?.rollouts ?? []) : null,
+      this.#place.host ? readFailures(this.#place.host) : [],
+    ]);
     if (request !== this.#requests) return;
+
     this.#timer = setTimeout(() => this.#poll(), INTERVAL);
     this.#fleet = fleet.status === 'fulfilled' ? fleet.value : null;
     this.#overview = rollouts.status === 'fulfilled' ? rollouts.value : null;
+    this.#failures = failures.status === 'fulfilled' ? failures.value : [];
+
     const unreached = this.#fleet?.unreached.join(', ');
     showMessage(part('notice'), [
       fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
@@ -164,7 +177,9 @@ export class HostsView {
     if (name) document.body.dataset.key = 'open';
     else delete document.body.dataset.key;
     setText(part('name'), name ?? '');
-    patch(part('details'), host ? describeHost(host, this.#overview?.rollouts ?? []) : [element('p', { class: 'hint' }, 'No host of this name is known.')]);
+
+    const details = host && describeHost(host, this.#overview?.rollouts ?? [], this.#failures);
+    patch(part('details'), details ?? [element('p', { class: 'hint' }, 'No host of this name is known.')]);
   }
 
   #listLinks() {

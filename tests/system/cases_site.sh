@@ -13,6 +13,8 @@ site_slow_down() {
 sleep 3
 while [ -e /shared/hold ]; do sleep 0.2; done
 echo "$(hostname) up" >>/shared/downtime
+# Standard error is discarded, because it has a line for each request. Keep it if the service is going to fail.
+[ "$LISTEN" = 0.0.0.0 ] || exec 2>&1
 case $PAGE in
   *fatal*) exec timeout 5 /opt/bin/web ;;
   *brief*) exec timeout 1 /opt/bin/web ;;

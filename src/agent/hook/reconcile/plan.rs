@@ -16,7 +16,7 @@ use crate::agent::hook::hold::ACCEPT;
 use crate::agent::hook::schema::directory::HookDirectory;
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::settings::{OnDrift, VarsKey};
-use crate::agent::hook::schema::template::{Check, Syntax, Template, TemplateText};
+use crate::agent::hook::schema::template::{Check, Template, TemplateText};
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::user::{self, UserError};
 use crate::agent::rollout::Options;
@@ -64,7 +64,6 @@ pub(crate) struct StatePlan {
 #[derive(Clone, Debug)]
 pub(super) struct FilePlan {
     pub(super) text: TemplateText,
-    pub(super) syntax: Syntax,
     pub(super) dest: PathBuf,
     pub(super) mode: Option<u32>,
     pub(super) owner: Owner,
@@ -126,11 +125,6 @@ impl StatePlan {
     /// Returns the keys of the documents with variables. A later document overrides an earlier one.
     pub(crate) fn vars(&self) -> &[VarsKey] {
         &self.hook.files.vars
-    }
-
-    /// Returns whether a type mistake in a template is an error.
-    pub(crate) fn is_strict(&self) -> bool {
-        self.hook.files.is_strict
     }
 
     /// Whether it renders files.
@@ -326,7 +320,6 @@ impl FilePlan {
                 TemplateText::File(path) => TemplateText::File(directory.join(path)),
                 other @ (TemplateText::Inline(_) | TemplateText::Key(_)) => other.clone(),
             },
-            syntax: template.syntax,
             dest: template.dest.clone(),
             mode: template.mode,
             owner: owner.unwrap_or_default(),

@@ -49,11 +49,6 @@ impl VarsKey {
     pub(crate) fn is_per_host(&self) -> bool {
         self.0.contains(HOST)
     }
-
-    /// Returns the key that a host reads.
-    pub(crate) fn for_host(&self, host: &str) -> String {
-        self.0.replace(HOST, host)
-    }
 }
 
 /// Reads the value of `vars`, which is one key or a list. The hook must watch each key.

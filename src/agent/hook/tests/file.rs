@@ -336,8 +336,8 @@ fn vars_keep_their_order_and_make_a_hook_strict() {
     };
 
     let files = read("vars: [b/all.yml, '/a/${host}.yml']");
-    let keys: Vec<_> = files.vars.iter().map(|key| key.for_host("w1")).collect();
-    assert_eq!(keys, ["/b/all.yml", "/a/w1.yml"]);
+    let keys: Vec<_> = files.vars.iter().map(|key| key.as_str()).collect();
+    assert_eq!(keys, ["/b/all.yml", "/a/${host}.yml"]);
 
     assert!(files.is_strict);
     assert!(!read("").is_strict);

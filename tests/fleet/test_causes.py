@@ -9,7 +9,7 @@ from fixture.fleet import Fleet, request
 from fixture.hooks import COMMAND, HookHost
 from fixture.journal import LOG, install_journal
 from fixture.keys_file import Checkout
-from fixture.processes import wait_for
+from fixture.processes import TIMEOUT, wait_for
 
 ROLLOUTS = pytest.mark.parametrize("rollout", [None, {"at-once": 1}], ids=["alone", "rollout"])
 
@@ -26,6 +26,11 @@ def host(programs, processes, member):
     install_journal(host)
     host.put("one")
     return host
+
+
+@pytest.fixture
+def client(programs, processes, host):
+    return Checkout(programs, processes.folder, options=host.etcdctl[1:])
 
 
 def wait_for_failure(member, name, step):
@@ -113,18 +118,51 @@ def test_a_wrong_verify_does_not_fail_the_rollback(host):
     assert [value for _, event, value in host.read_journal() if event == "begins"] == ["one", "two", "one"]
 
 
-def test_doctor_warns_of_a_pause(programs, processes, member, host):
+@ROLLOUTS
+def test_an_edited_command_is_a_suspect_until_it_has_passed(member, host, client, rollout):
+    client.apply({"value": "two"})
+    host.configure(rollout=rollout).start().wait_for("up to date", "two")
+    host.configure(rollout=rollout, check="no-such-program")
+    wait_for_report(member, lambda hook: hook["state"] == "up to date" and hook["progress"].get("isEdited"))
+
+    client.ctl("apply", client.write({"value": "three"}), "--undo-on-failure", status=5)
+    outcome = client.list_changes()[0]["outcome"]
+    assert {"kind": "hook-file", "host": host.name} in outcome["suspects"]
+    assert outcome["undo"]["kind"] == "declined"
+
+    host.configure(rollout=rollout, check="exit 0")
+    wait_for(lambda: host.read_log().count("its file has changed") == 2, "the correction is read")
+    client.apply({"value": "four"})
+    wait_for_report(member, lambda hook: hook["state"] == "up to date" and not hook["progress"].get("isEdited"))
+
+
+def test_after_a_restart_an_invalid_hook_still_counts_and_a_removed_one_does_not(member, host):
+    other = host.hook_file.with_name("other.yaml")
+    other.write_text("key: /other\ncommand: [/bin/true]")
+    other.chmod(0o644)
+    host.configure().start().wait_for("up to date", "one")
+
+    host.kill()
+    host.configure(no_such_setting=1).start()
+    wait_for_report(member, lambda hook: "invalid file" in hook.get("progress", {}).get("inability", ""))
+
+    host.process.terminate()
+    host.process.wait(TIMEOUT)
+    host.hook_file.unlink()
+    host.start()
+    wait_for_report(member, lambda hook: "progress" not in hook)
+
+
+def test_doctor_warns_of_a_pause(member, host, client):
     host.configure(rollout={"at-once": 1}).start().wait_for("up to date", "one")
     request(member.as_root(), "POST", "/v2/rollouts/pause", {"api": "v2", "key": "/config/app", "hook": "app"})
 
-    client = Checkout(programs, processes.folder, options=host.etcdctl[1:])
     findings = json.loads(client.attempt("-o", "json", "doctor").stdout)
     [pause] = [finding for finding in findings if finding["finding"] == "/config/app (hook app): paused"]
     assert pause["level"] == "warning" and "etcdctl rollout unpause" in pause["advice"]
 
 
-def test_a_template_warning_is_shown_everywhere_and_fails_nothing(programs, processes, member, host):
-    client = Checkout(programs, processes.folder, options=host.etcdctl[1:])
+def test_a_template_warning_is_shown_everywhere_and_fails_nothing(member, host, client):
     status_before = client.attempt("doctor").returncode
     host.put("4711")
     host.configure(templates=[{"dest": str(host.file), "inline": "{{ get('/config/app/value') * 2 }}"}])

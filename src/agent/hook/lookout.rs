@@ -53,6 +53,7 @@ impl Lookout {
             print,
         };
         reporter.update(|status| {
+            status.unknown_services.clear();
             (status.unreadable, status.elsewhere, status.omitted_keys) = (None, None, 0);
         });
         let (is_empty, receiver) = watch::channel(false);

@@ -116,6 +116,8 @@ pub(crate) async fn run_hooks(
     shutdown: &Shutdown,
     print: PrintLine,
 ) -> Result<(), RunError> {
+    report_removed(&set, &client).await;
+
     let names = hooks.keys().cloned();
     let notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
     let mut service = Service {
@@ -147,6 +149,18 @@ pub(crate) async fn run_hooks(
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
+}
+
+/// Reports the hooks whose files were removed while no process ran them, so that no change waits for them.
+async fn report_removed(set: &HookSet, client: &Arc<Client>) {
+    let mut hooks = status::read_all(&set.state).unwrap_or_default();
+    hooks.retain(|name, hook| hook.is_removed(name));
+
+    if !hooks.is_empty() {
+        let publisher = Publisher::start(client);
+        publisher.set(status::to_items(&hooks));
+        publisher.finish().await;
+    }
 }
 
 /// A hook that runs, or that a failure has stopped.
@@ -214,9 +228,13 @@ impl Service {
     fn refuse(&mut self, name: String) {
         if !self.running.contains_key(&name) && HookDirectory::has_file(&self.set.directory, &name)
         {
-            let cause = String::from("invalid file, see etcdctl hook check");
-            self.notify
-                .update(&name, |status| status.fail(cause, status::now()));
+            // Take its keys from its last run, so that their changes do not succeed without it.
+            let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
+            self.notify.update(&name, |status| {
+                status.directory = std::path::absolute(&self.set.directory).ok();
+                status.progress = status::read(&path).and_then(|last| last.progress);
+                status.fail_to_start("invalid file, see etcdctl hook check");
+            });
             self.notify.mark_started(&name);
             self.refused.insert(name);
         }
@@ -231,6 +249,7 @@ impl Service {
         let key = plan.subject().label();
         self.notify.update(name, |status| {
             (status.key, status.index, status.held) = (key, None, None);
+            status.directory = std::path::absolute(&self.set.directory).ok();
             status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
             status.inputs = hook.to_template_inputs();
@@ -279,9 +298,7 @@ impl Service {
                             Some(&of_task),
                             &format!("{error}; starting again in {seconds} s"),
                         );
-                        notify.update(&of_task, |status| {
-                            status.fail(String::from("cannot start"), status::now())
-                        });
+                        notify.update(&of_task, |status| status.fail_to_start("cannot start"));
                         notify.mark_started(&of_task);
                         let mut stage = stage.clone();
                         let stopped = stage.wait_for(|stage| *stage >= Stage::Stopping);

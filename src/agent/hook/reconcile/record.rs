@@ -63,6 +63,9 @@ pub(super) struct RenderRecord {
     /// The digest of the hook's file and local templates when they last passed. Releases before 0.4.0 ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sources: Option<String>,
+    /// The digest of the command and the checks when they last ran and passed. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) commands: Option<String>,
     /// Whether the hook had passed before its key was edited.
     #[serde(skip)]
     pub(super) had_other_key: bool,

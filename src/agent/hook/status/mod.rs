@@ -5,9 +5,10 @@ mod report;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 pub(crate) use self::report::to_items;
+use super::schema::directory::HookDirectory;
 use crate::fleet::report::inputs::TemplateInputs;
 use crate::fleet::report::{
     FollowerFacts, NOT_RUNNING, Notices, StepFailure, UP_TO_DATE, is_control,
@@ -34,6 +35,9 @@ pub(crate) type Statuses = BTreeMap<String, HookStatus>;
 pub(crate) struct HookStatus {
     /// The key it watches.
     pub(crate) key: String,
+    /// The directory of its file. Releases before 0.4.0 did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) directory: Option<PathBuf>,
     /// The labels of the keys that hold its templates.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
@@ -243,6 +247,23 @@ impl HookStatus {
     /// Returns whether its process was killed, has crashed, or has ended with an error.
     pub(crate) fn is_dead(&self) -> bool {
         self.should_run && self.process.is_none()
+    }
+
+    /// Returns whether the file of the hook with this name was removed while the hook was not running.
+    pub(super) fn is_removed(&self, name: &str) -> bool {
+        let is_gone = |directory: &Path| !HookDirectory::has_file(directory, name);
+        self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
+    }
+
+    /// Records that the hook cannot run, so that no change of its keys counts as applied.
+    pub(super) fn fail_to_start(&mut self, cause: &str) {
+        self.fail(cause.to_owned(), now());
+
+        if let Some(progress) = &mut self.progress {
+            progress.attempt = None;
+            progress.failure = None;
+            progress.inability = Some(cause.to_owned());
+        }
     }
 
     /// Returns whether a process other than this one has written it, and still runs.

@@ -27,7 +27,7 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
         Item {
             index: hook.index,
             follower: hook.to_follower(now()),
-            progress: hook.to_progress(now()),
+            progress: hook.to_progress(name, now()),
             failure: hook.failure.clone(),
             notices: hook.notices.clone(),
             source_keys: hook.source_keys.clone(),
@@ -61,7 +61,11 @@ impl HookStatus {
     }
 
     /// Returns the progress of a state hook, with any reason why it cannot try a change.
-    fn to_progress(&self, now: u64) -> Option<HookProgress> {
+    fn to_progress(&self, name: &str, now: u64) -> Option<HookProgress> {
+        if self.is_removed(name) {
+            return None;
+        }
+
         let mut progress = self.progress.clone()?;
         let condition = self.condition();
 

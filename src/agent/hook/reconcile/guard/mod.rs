@@ -320,6 +320,9 @@ impl Guard {
 
         let outcome = match result {
             Ok(has_acted) => {
+                if has_acted {
+                    self.note_passed_commands().await;
+                }
                 if is_guarded {
                     self.keep_passed(Some(digest));
                     self.accept_verify().await;

@@ -1,6 +1,7 @@
 //! The hook's progress with the changes of its keys, from which the coordinator decides their outcomes.
 
 use super::Guard;
+use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::rollout::{Outcome, Status};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
 
@@ -14,6 +15,12 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
+        // An edit that leaves the files as they are runs no command, so a typo in one shows only at the next change.
+        let has_untried_commands = record
+            .commands
+            .as_ref()
+            .is_some_and(|passed| *passed != self.digest_commands());
+
         // A fault of the host says nothing about the keys.
         let mut failure = self.find_failure();
         let mut inability = self.machine.find_inability().cloned();
@@ -26,7 +33,7 @@ impl Guard {
         let is_up_to_date = self.machine.status() == Status::UpToDate;
         self.update_progress(|progress| {
             progress.attempt = None;
-            progress.is_edited = is_edited;
+            progress.is_edited = is_edited || has_untried_commands;
             progress.inability = inability;
             if progress.applied == 0 {
                 progress.applied = self.find_saved_index().unwrap_or(0);
@@ -65,9 +72,42 @@ impl Guard {
 
         if has_passed && self.attempt.record.sources.as_ref() != Some(present) {
             self.attempt.record.sources = Some(present.clone());
+            let commands = self.digest_commands();
+            self.attempt.record.commands.get_or_insert(commands);
+
             // Ignore an error, because the next save includes the digest.
             let _ = self.attempt.save().await;
         }
+    }
+
+    /// Records that the hook's present command and checks have run and passed.
+    pub(super) async fn note_passed_commands(&mut self) {
+        let present = self.digest_commands();
+        let before = self.attempt.record.commands.replace(present.clone());
+
+        if before.is_some_and(|before| before != present) {
+            // Ignore an error, because the next save includes the digest.
+            let _ = self.attempt.save().await;
+        }
+    }
+
+    /// Returns the digest of the command and the checks, with the environment and the user that they run with.
+    fn digest_commands(&self) -> String {
+        let plan = &self.attempt.plan;
+        let file_checks = plan.files.iter().filter_map(|file| file.check.as_ref());
+        let variables = plan.hook.environment.iter();
+
+        let mut parts = Vec::from_iter(
+            plan.spec
+                .words
+                .iter()
+                .map(|word| word.to_string_lossy().into_owned()),
+        );
+        parts.extend(file_checks.flat_map(|check| check.command("path")));
+        parts.extend(plan.hook.files.check.iter().flatten().cloned());
+        parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
+        parts.extend(plan.spec.user.iter().map(|user| user.name.clone()));
+        digest(parts.iter().map(String::as_bytes))
     }
 
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {

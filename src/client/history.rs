@@ -69,11 +69,21 @@ impl Client {
         parse(&self.send_repeatedly(request).await?)
     }
 
-    /// Fetches one record with its values.
+    /// Fetches one record with its values, unless those are secret.
     pub(crate) async fn fetch_change(&self, id: u64) -> Result<HistoryEntry, HistoryError> {
+        self.fetch_record(id, false).await
+    }
+
+    /// Fetches one record with its values, even if those are secret. Members before 0.4.0 refuse this.
+    pub(crate) async fn fetch_secret_change(&self, id: u64) -> Result<HistoryEntry, HistoryError> {
+        self.fetch_record(id, true).await
+    }
+
+    async fn fetch_record(&self, id: u64, secrets: bool) -> Result<HistoryEntry, HistoryError> {
         let query = HistoryQuery {
             id: Some(id),
             values: true,
+            secrets,
             ..HistoryQuery::default()
         };
         let found = self.fetch_history(&query).await?.changes.pop();

@@ -11,8 +11,9 @@ use crate::cluster::Address;
 use crate::fleet::report::inputs::{RENDERING_HOOKS_PATH, RenderingHook};
 use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
 use crate::fleet::rollout::{
-    self, Cause, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName, OwnRecords,
-    RebootQueueing, Response, RolloutQuery, RolloutStep, TurnNews, TurnWatch, Verdict,
+    self, Cause, ChangeProgress, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName,
+    OwnRecords, ProgressQuery, RebootQueueing, Response, RolloutQuery, RolloutStep, TurnNews,
+    TurnWatch, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
@@ -303,6 +304,31 @@ impl Client {
                 .send(&Request::json(Method::POST, "/v2/rollouts/query", query))
                 .await?,
         )
+    }
+
+    /// Fetches the hooks and the outcome of a change, or the hooks of some prefixes. Needs cluster version 6.
+    pub(crate) async fn fetch_progress(
+        &self,
+        query: &ProgressQuery,
+    ) -> Result<ChangeProgress, RecordError> {
+        let request = Request::json(Method::POST, "/v2/rollouts/progress", query);
+        parse(&self.send(&request).await?)
+    }
+
+    /// Begins or ends the pause of a rollout. Needs cluster version 6.
+    pub(crate) async fn set_pause(
+        &self,
+        group: &Group,
+        is_paused: bool,
+    ) -> Result<(), RecordError> {
+        let verb = if is_paused { "pause" } else { "unpause" };
+        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), group);
+
+        let response: Response = parse(&self.send(&request).await?)?;
+        if response.verdict != Verdict::Accepted {
+            return Err(contended());
+        }
+        Ok(())
     }
 
     /// Ends all that a host holds up, and returns whether there was anything. Needs cluster version 5.

@@ -4,6 +4,7 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use serde_json::json;
 
 use super::mode::Mode;
+use super::rollout::name_suspects;
 use super::session::{self, Session};
 use super::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use super::terminal::table;
@@ -13,6 +14,7 @@ use crate::client::{HistoryError, clean_key};
 use crate::fleet::history::{
     ChangeRefusal, HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix,
 };
+use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome};
 use crate::host::stderr;
 
 /// The number of keys that a row names.
@@ -72,6 +74,13 @@ struct HistoryArgs {
     before: Option<u64>,
     #[arg(long, help = "Leave the values out of --show.")]
     no_values: bool,
+    #[arg(
+        long,
+        requires = "show",
+        conflicts_with = "no_values",
+        help = "Let --show also print values that were applied with `secret: true`."
+    )]
+    secrets: bool,
 }
 
 /// Returns the command line.
@@ -89,6 +98,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let labelled = given.and_then(|key| key.strip_prefix("v3:"));
     let api = (args.api.as_deref().and_then(Api::from_name)).or(labelled.map(|_| Api::V3));
     let key = labelled.or(given);
+
     if key == Some("") {
         return Err(Exit::usage(
             "history: the key is empty; / stands for all keys",
@@ -102,8 +112,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             "etcdctl: warning: this is a prefix of v2 keys, which etcdctl put does not write; add --api v3 or --api v2"
         ));
     }
+
     session::run_v3(global, async |session| match (args.show, key) {
-        (Some(id), _) => show(session, id, args.no_values).await,
+        (Some(id), _) => show(session, id, &args).await,
         (None, Some(prefix)) if args.key.is_none() => {
             track(
                 session,
@@ -176,8 +187,11 @@ fn list(session: &Session, page: &HistoryPage, key: Option<&str>) -> Result<(), 
             to_safe(&page.caller)
         )
     } else {
-        table::aligned(["ID", "TIME", "BY", "KEYS", "MESSAGE"], &rows)
+        let has_outcomes = page.changes.iter().any(|change| change.outcome.is_some());
+        let outcome = if has_outcomes { "OUTCOME" } else { "" };
+        table::aligned(["ID", "TIME", "BY", "KEYS", "MESSAGE", outcome], &rows)
     };
+
     session.output.print_result(&text, &json!(page))?;
     if let Some(last) = page.changes.last().filter(|_| page.more) {
         stderr::line(format_args!(
@@ -188,7 +202,7 @@ fn list(session: &Session, page: &HistoryPage, key: Option<&str>) -> Result<(), 
     Ok(())
 }
 
-fn to_row(change: &HistoryEntry, key: Option<&str>) -> [String; 5] {
+fn to_row(change: &HistoryEntry, key: Option<&str>) -> [String; 6] {
     let start = key.map(|key| format!("{}/", key.trim_end_matches('/')));
     let names = change.keys.iter().take(NAMED_MAX).map(|diff| {
         let short = (start.as_ref()).and_then(|start| diff.key.strip_prefix(start.as_bytes()));
@@ -200,16 +214,58 @@ fn to_row(change: &HistoryEntry, key: Option<&str>) -> [String; 5] {
         1..=NAMED_MAX => names,
         count => format!("{names} and {} more", count - NAMED_MAX),
     };
+
     let first_line = change.message.as_ref().and_then(|text| text.lines().next());
     let is_usual = matches!(change.action.as_str(), "apply" | "write");
     let action = (!is_usual).then(|| format_action(change));
     let message: Vec<String> = action.into_iter().chain(first_line.map(to_safe)).collect();
-    let (id, time) = (change.id.to_string(), format_time(change));
-    [id, time, format_caller(change), keys, message.join(": ")]
+
+    [
+        change.id.to_string(),
+        format_time(change),
+        format_caller(change),
+        keys,
+        message.join(": "),
+        name_outcome(change).unwrap_or_default(),
+    ]
 }
 
-async fn show(session: &Session, id: u64, hides_values: bool) -> Result<(), Exit> {
+/// Returns a text such as `failed, undone by 8`.
+fn name_outcome(change: &HistoryEntry) -> Option<String> {
+    let outcome = change.outcome.as_ref()?;
+    let mut text = outcome.name().to_owned();
+
+    if let Some(undo) = change.undone_by {
+        text += &format!(", undone by {undo}");
+    } else if let ChangeOutcome::Superseded { by, .. } = outcome {
+        text += &format!(" by {by}");
+    }
+    Some(text)
+}
+
+/// Formats the outcome of a change and, after a failure, the suspects and the reason against an undo.
+fn format_outcome(change: &HistoryEntry) -> String {
+    let mut lines = Vec::from_iter(name_outcome(change).map(|name| format!("outcome: {name}")));
+
+    if let Some(ChangeOutcome::Failed { suspects, undo }) = &change.outcome {
+        lines.extend(name_suspects(suspects));
+        if let AutomaticUndo::Declined { reason } = undo {
+            lines.push(format!(
+                "not undone automatically, because {}",
+                to_safe(reason)
+            ));
+        }
+    }
+    lines.into_iter().map(|line| line + "\n").collect()
+}
+
+async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit> {
+    let hides_values = args.no_values;
     let mut change = session.client.fetch_change(id).await?;
+    if change.is_secret && args.secrets {
+        change = session.client.fetch_secret_change(id).await?;
+    }
+
     let mut text = format!(
         "change {id}: {}\ntime: {}\nby: {}\n",
         format_action(&change),
@@ -224,6 +280,8 @@ async fn show(session: &Session, id: u64, hides_values: bool) -> Result<(), Exit
     for line in change.message.iter().flat_map(|message| message.lines()) {
         text += &format!("message: {}\n", to_safe(line));
     }
+    text += &format_outcome(&change);
+
     let values = if hides_values {
         DiffValues::Hidden
     } else {
@@ -240,10 +298,16 @@ async fn show(session: &Session, id: u64, hides_values: bool) -> Result<(), Exit
             text += "  (became permanent)\n";
         }
         if hides_values {
-            (diff.before, diff.after) = (None, None);
+            diff.before = None;
+            diff.after = None;
         }
     }
     change.has_values &= !hides_values;
+
+    if change.is_secret && !args.secrets {
+        text +=
+            &format!("the values are secret; to see them: etcdctl history --show {id} --secrets\n");
+    }
     if change.is_partial {
         text += "not all keys and values are kept: they were too large, or their prefix was untracked\n";
     }

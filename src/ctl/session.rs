@@ -235,7 +235,33 @@ impl Session {
         })
     }
 
-    /// Returns whether the command has `--no-values`.
+    /// Returns this session, which also hides values if the keys have turned out to be secret.
+    pub(super) fn with_secrecy(&self, is_secret: bool) -> Self {
+        let mut global = self.global.clone();
+        global.hides_values |= is_secret;
+
+        let client = if is_secret && self.prints_bodies() {
+            let flags = GlobalOptions {
+                hides_values: true,
+                ..self.derived_flags()
+            };
+            Arc::new(client(&flags, self.client.members()))
+        } else {
+            Arc::clone(&self.client)
+        };
+        Self {
+            client,
+            output: self.output,
+            global,
+        }
+    }
+
+    /// Returns whether `--debug` prints the bodies of requests.
+    pub(super) fn prints_bodies(&self) -> bool {
+        self.global.debug && !self.global.hides_values
+    }
+
+    /// Returns whether the command has `--no-values`, or its keys are secret.
     pub(super) fn hides_values(&self) -> bool {
         self.global.hides_values
     }

@@ -6,7 +6,7 @@ import pytest
 from fixture.fleet import Fleet
 from fixture.hooks import HookHost
 from fixture.keys_file import PREFIX, Checkout
-from fixture.processes import wait_for
+from fixture.processes import TIMEOUT, wait_for
 
 TEMPLATE = "{{ get('/config/app/value') }}"
 FIRST = {"value": "first", "template": TEMPLATE}
@@ -45,6 +45,8 @@ def test_a_halted_change_is_undone(site, host):
     assert "rollout resume" not in done.stderr and "history --show" in done.stderr, done
     printed, undo = json.loads(done.stdout), site.list_changes()[0]
     assert (undo["id"], undo["undoes"], host.read()) == (printed["undo"]["id"], printed["change"]["id"], "good")
+    assert printed["wait"]["rollouts"][0]["halt"]["host"] == "n1" and printed["undoWait"]["complete"], printed
+    assert "is halted" not in done.stderr, done
     assert "value: good" in site.ctl("export", "--format", "keys", PREFIX)
 
 
@@ -56,7 +58,8 @@ def test_a_halt_fails_later_jobs_and_undoes_none_of_them(site, host):
     assert f"etcdctl undo {change}" in error
     assert "changed no key" in site.ctl("apply", site.file, "--undo-on-failure", status=5)
     site.write(bad, others={"/other": {"a": 1}})
-    assert "was not undone" in site.ctl("apply", site.file, "--undo-on-failure", status=5)
+    error = site.ctl("apply", site.file, "--undo-on-failure", status=5)
+    assert "was not undone" in error and "no state hook watches the changed keys of /other" in error, error
     assert site.diff() == ""
     assert site.ctl("undo", change, "--wait").endswith("n1: applied\n") and host.read() == "first"
 
@@ -68,6 +71,38 @@ def test_a_corrected_file_ends_a_halt(site, host, member):
     assert "[0/1] n1: rolled back (exit 3)" in progress and (done.stdout + failure).count("n1: rolled back") == 1, done
     assert site.ctl("apply", site.write(FIRST | {"value": "good"}), "--wait").endswith("n1: applied\n")
     assert host.read() == "good" and "halted" not in member.ctl("rollout", "status")
+
+
+@pytest.mark.parametrize("site", ["v2"], indirect=True)
+def test_a_job_whose_values_no_host_has_tried_ends_as_the_later_change_does(site, host, processes):
+    site.ctl("rollout", "pause", PREFIX)
+    job = processes.start("apply", *site.etcdctl, "apply", site.write(FIRST | {"value": "skipped"}), "--wait")
+    wait_for(lambda: "n1: paused" in processes.read_log("apply"), "the job shows the pause")
+
+    said = site.ctl("apply", site.write(FIRST | {"value": "later"}), "--undo-on-failure", "--timeout", "0.1", status=5)
+    later = site.list_changes()[0]
+    assert f"change {later['id']} is still in progress, and --undo-on-failure stays in effect" in said, said
+
+    def wants_later_values():
+        [rollout] = json.loads(site.ctl("-o", "json", "rollout", "status"))["rollouts"]
+        return rollout["hosts"][0]["index"] >= later["index"]
+
+    wait_for(wants_later_values, "the host has seen the later change")
+    site.ctl("rollout", "unpause", PREFIX)
+    assert job.wait(TIMEOUT) == 0 and host.read() == "later", processes.read_log("apply")
+    assert f"following change {later['id']}, which has replaced" in processes.read_log("apply")
+
+
+@pytest.mark.parametrize("site", ["v3"], indirect=True)
+def test_a_job_that_changes_nothing_fails_while_a_hook_without_rollout_does(programs, processes, site, member):
+    site.apply(FIRST)
+    HookHost(programs, processes, "n1", f"unix://{member.socket}", site.api).configure().start().wait_until_settled("first")
+    applied = "no change\nv3:/config/app (hook app): n1: applied\n"
+    wait_for(lambda: site.attempt("apply", site.file, "--wait").stdout == applied, "the host has reported its hook")
+
+    site.ctl("apply", site.write({"value": "bad"}), "--wait", status=5)
+    said = site.ctl("apply", site.file, "--wait", status=5)
+    assert "not all hooks have applied the keys" in said and "failed on n1" in said and "changed no key" in said, said
 
 
 @pytest.mark.parametrize(("site", "output"), [("v2", "simple"), ("v3", "json")], indirect=["site"])
@@ -84,7 +119,7 @@ def test_no_values_holds_with_debug_and_in_a_halt(site, host, member, output):
     for done, status in (diff, 6), (undone, 5), (halted, 5):
         assert done.returncode == status and "Curl-Example" in done.stderr, done
         assert "s3cret" not in done.stdout + done.stderr, done
-    assert "--no-values hides its output; to see it: etcdctl rollout status" in halted.stderr, halted
+    assert "its output is hidden, like the values; root can read it with etcdctl host show" in halted.stderr, halted
     assert "s3cret(42" in site.ctl("rollout", "status")
 
 

@@ -21,12 +21,13 @@ def test_the_peer_of_a_dead_host_restarts_only_after_an_override(programs, proce
     dead.switch_off()
     site.wait_for_health("silent", dead)
 
-    site.start_apply("second")
+    job = site.start_apply("second")
     site.wait_for_blocker(last, "last-instance", "second")
     wait_for(lambda: "rollout override" in processes.read_log("apply"), "the running wait prints the advice")
-    wait_for(lambda: "run etcdctl host drain w2" in processes.read_log("apply"), "it says how to finish without the dead host")
+    wait_for(lambda: "w2: silent, not waited for" in processes.read_log("apply"), "it names the dead host")
 
     cause = "w1 waits: w2 is silent, and no other instance of /services/web"
+    wait_for(lambda: cause in site.ctl("host", "show", "w1"), "the host shows its wait", interval=0.5)
     doctor = site.attempt("doctor")
     status = site.ctl("rollout", "status")
     _, timed_out = site.ctl("rollout", "wait", "/config/app", "--timeout", "0.1", status=5).split("not complete after 0.1 s")
@@ -40,7 +41,8 @@ def test_the_peer_of_a_dead_host_restarts_only_after_an_override(programs, proce
 
     assert site.list_restarts("second") == []
     assert LAST_INSTANCE in site.run_advice(status, "rollout override")
-    site.wait_for_phase("applied", last)
+    assert job.wait(TIMEOUT) == 0
+    assert processes.read_log("apply-output").endswith("w1: applied\nw2: silent, not waited for\n")
     assert last.read_served() == "second"
 
     # The override was for one change.
@@ -77,15 +79,19 @@ def test_a_down_host_goes_first_although_it_asks_last(programs, processes):
     down.flag("hung")
     site.wait_for_health("failed", down)
 
+    # Hold the second turn, because one poll could otherwise find both hosts finished.
+    hold = healthy.flag("hold-second")
     job = site.start_apply("second")
     wait_for(lambda: site.read_host(healthy)["waitsFor"] or site.list_restarts("second"), "the healthy host asks")
     down.start()
+    wait_for(lambda: "[1/2] w2: applied" in processes.read_log("apply"), "the wait shows the first host")
+    hold.unlink()
 
     assert job.wait(TIMEOUT) == 0
     assert site.list_restarts("second") == ["w2", "w1"]
     assert processes.read_log("apply-output").endswith("1 changed\nw1: applied\nw2: applied\n")
     progress = processes.read_log("apply").splitlines()
-    assert progress[-1] == "[2/2] w1: applied" and "[1/2] w2: applied" in progress, progress
+    assert progress[-1].startswith("[2/2] "), progress
 
 
 def test_a_failed_unrelated_hook_does_not_expose_the_last_instance(programs, processes):

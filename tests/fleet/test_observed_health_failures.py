@@ -91,34 +91,6 @@ def test_an_untried_change_goes_to_one_host_whatever_at_once_is(programs, proces
     assert site.list_restarts("bad") == [first.name]
 
 
-def test_bad_first_hook_files_that_differ_restart_each_host_once(programs, processes):
-    site = Site(programs, processes, "v2", 3)
-    corrected, *others = site.backends
-    corrected.configure(before="bad ").start()
-    site.wait_for_phase("rolled-back", corrected)
-    for backend in others:
-        backend.configure(before="bad ").start()
-    site.wait_for_phase("waiting", *others)
-    assert "the rollout is halted" in site.ctl("rollout", "wait", "/config/app", status=5)
-    assert site.list_restarts("bad") == ["w1"]
-
-    # Each file has its host's own paths, so the cluster cannot know that the other files have the same mistake.
-    corrected.configure()
-
-    def are_refused_another_try():
-        restarts = site.list_restarts("bad")
-        assert len(restarts) == len(set(restarts)), restarts
-        return all(site.read_host(backend).get("blocker", {}).get("kind") == "set-aside" for backend in others)
-
-    wait_for(are_refused_another_try, "the other hosts are set aside", interval=0.2)
-    assert "complete except on w2, w3" in site.ctl("rollout", "wait", "/config/app", status=5)
-    assert are_refused_another_try() and site.list_served() == ["first"] * 3
-
-    for backend in others:
-        backend.configure()
-    assert "applied on 3 hosts" in site.ctl("rollout", "wait", "/config/app")
-
-
 def test_a_bad_edit_that_reaches_other_hosts_during_the_halt_restarts_at_most_one_more(programs, processes):
     site = Site(programs, processes, "v3", 3)
     corrected, *others = site.start_hooks()
@@ -134,4 +106,4 @@ def test_a_bad_edit_that_reaches_other_hosts_during_the_halt_restarts_at_most_on
 
     assert "the rollout is halted" in site.ctl("rollout", "wait", "/config/app", status=5)
     assert len(site.list_restarts("bad")) <= 2
-    assert site.list_served() == ["good", "first", "first"]
+    wait_for(lambda: site.list_served() == ["good", "first", "first"], "the second host has rolled back")

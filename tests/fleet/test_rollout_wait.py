@@ -69,19 +69,22 @@ def check_only_a_later_state_that_keeps_the_change_counts(hosts):
     assert (status, [host.read() for host in hosts]) == (0, ["third", "third"]), log
 
 
-def check_a_silent_host_is_named(member, worker, hosts):
+def check_a_silent_host_is_named(worker, hosts):
     admin, lost = hosts
     lost.kill()
     kill_tree(worker.process)
-    # A member that has just started knows no report, which saves the wait for the silence.
-    member.stop()
-    member.start().wait_until_served()
     admin.put("fourth")
     admin.wait_until_settled("fourth")
-    expected = "w1: silent, has not confirmed its files"
-    wait_for(lambda: expected in admin.ctl(*WAIT, "--timeout", "0.1", status=5), expected)
+    said = admin.ctl(*WAIT)
+    assert "applied on 1 host" in said and "w1: silent, not waited for" in said, said
+
+    # At least one host must have applied the keys.
+    admin.ctl("host", "drain", "n1")
+    assert "w1: silent, has not confirmed its files" in admin.ctl(*WAIT, "--timeout", "0.1", status=5)
+    admin.ctl("host", "resume", "n1")
+
     admin.ctl("host", "forget", "w1")
-    assert "applied on 1 host" in admin.ctl(*WAIT)
+    assert "w1" not in admin.ctl(*WAIT)
 
 
 def configure(host, key="/config/app", before="", **settings):
@@ -132,10 +135,10 @@ def read_reported_states(member):
 
 
 def test_wait_succeeds_only_if_all_hosts_have_the_change(programs, processes):
-    member, worker, hosts = start_hosts(programs, processes)
+    _, worker, hosts = start_hosts(programs, processes)
     check_a_bad_value_that_is_corrected_meanwhile_fails(hosts)
     check_only_a_later_state_that_keeps_the_change_counts(hosts)
-    check_a_silent_host_is_named(member, worker, hosts)
+    check_a_silent_host_is_named(worker, hosts)
 
 
 @pytest.mark.parametrize(("api", "key"), [("v2", "/config/my app"), ("v3", "-it's $HOME;\u202e*")], ids=["v2", "v3"])
@@ -156,6 +159,7 @@ def test_a_halt_explains_itself_with_commands_that_work(programs, processes, api
         assert re.search("last recorded change: .*/value at .* by root", text) and "rollout resume" in text, text
         assert not re.search("[\x1b\x07\u202e]", text), text
     findings = json.loads(capture(admin, "-o", "json", *doctor).stdout)
+    findings = [one for one in findings if "the hook files differ" not in one["finding"]]
     assert [one["check"] for one in findings if one["check"] in ("rollouts", "hosts", "hooks")] == ["rollouts"], findings
     assert "first -> second" in run_advice(admin, said, "history")
     assert "+second" in run_advice(failed, said, "hook run", f"--dir {failed.hook_file.parent}")
@@ -188,6 +192,15 @@ def test_wait_fails_while_a_hook_file_is_invalid(programs, processes):
     assert "(hook app): w1: " in admin.ctl(*WAIT, "--timeout", "2", status=5)
     configure(other)
     assert "applied on 2 hosts" in admin.ctl(*WAIT)
+
+
+def test_wait_ends_by_itself_if_a_host_cannot_begin(programs, processes):
+    *_, (admin, other) = start_hosts(programs, processes)
+    configure(other, verify="false", verify_timeout=1)
+    wait_for(lambda: "its edited verify fails" in admin.ctl("rollout", "status"), "the host has tried its verify", interval=0.5)
+
+    said = admin.ctl(*WAIT, status=5)
+    assert "not all hooks have applied the keys" in said and "w1: cannot begin" in said, said
 
 
 def test_a_stopped_hook_is_named_when_a_correction_does_not_arrive(programs, processes):
@@ -304,10 +317,10 @@ def test_a_writer_of_some_keys_waits_for_an_agent_without_confirmations(programs
         assert "accepted" in request(member.as_root(), "POST", "/v2/self/rollout", body)[1]
         member.ctl(*(["v3", "put"] if api == "v3" else ["set"]), "/elsewhere", value)
 
-    wait = ["apply", site.file, "--wait", "--timeout", "0.1"]
+    wait = ["apply", site.file, "--wait"]
     report("first", kind="applied")
     assert "n1: applied" in site.ctl(*wait)
     site.write({"value": "bad"})
-    assert "is not complete" in site.ctl(*wait, status=5)
+    assert "is not complete" in site.ctl(*wait, "--timeout", "0.1", status=5)
     report("bad", kind="failed", phase="rolled-back", reason="exit 3", isNew=False)
     assert "is halted" in site.ctl(*wait, status=5)

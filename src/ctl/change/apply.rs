@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
+use tokio::time::timeout;
 
-use super::file::KeysFileFlags;
+use super::file::{KeysFileFlags, LoadedKeys, list_new_values};
 use super::report::ChangeReport;
-use super::{ChangeFlags, find_awaited, wait_for_hosts};
-use crate::ctl::rollout::{AwaitedRollouts, WaitOutcome};
+use super::wait::{Awaited, ChangeWait, Verb};
+use super::{ChangeFlags, legacy_wait};
+use crate::ctl::hook::check_template_keys;
+use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::fleet::history::{ApplyRequest, UndoRequest};
+use crate::fleet::history::ApplyRequest;
 
 const FILE_HELP: &str = "\
 Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
@@ -22,7 +25,11 @@ Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
       app.conf: !file app.conf.j2  # relative to this file
 
 Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
-and a list as JSON. With --wait, it exits with 5 if a rollout is halted, a host stays faulty or the time is over, also after an undo.";
+and a list as JSON. With --wait, it exits with 5 if a hook fails, the change is reverted or the time is over, also after an undo. \
+A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
+
+const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
+     etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";
 
 #[derive(Parser)]
 #[command(name = "apply", about = "Make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
@@ -31,7 +38,10 @@ struct ApplyFlags {
     input: KeysFileFlags,
     #[command(flatten)]
     change: ChangeFlags,
-    #[arg(long, help = "Undo the change if it halts a rollout. Implies --wait.")]
+    #[arg(
+        long,
+        help = "Have the change undone if it is the only suspect of a failure. Implies --wait."
+    )]
     undo_on_failure: bool,
 }
 
@@ -46,109 +56,66 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ApplyFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
     flags.change.wait |= flags.undo_on_failure;
     let keys = flags.input.load(global)?;
-    let api = keys.wanted.api;
     let (mut global, limit) = flags.change.split_timeout(global);
-    global.hides_values = flags.input.no_values;
+    global.hides_values = keys.hides_values();
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
-        let plan = keys.plan(session, &mut report).await?;
-        let rollouts = if flags.change.wait {
-            Some(find_awaited(session, api, &keys.wanted.prefixes).await?)
-        } else {
-            None
-        };
-        let request = ApplyRequest {
-            wanted: keys.wanted.clone(),
-            expect: Some(plan.state),
-            message: flags.change.message.clone().unwrap_or_default(),
-        };
-        let change = session.client.apply_keys(&request).await;
-        let change = change.map_err(|error| keys.explain(error))?;
-        report.add_change("change", &change, None)?;
-        let Some(rollouts) = rollouts else {
-            return Ok(());
-        };
-        let waited = wait_for_hosts(
-            session,
-            &rollouts,
-            limit,
-            &mut report,
-            "the keys are applied",
-        )
-        .await?;
-        let Err(mut exit) = waited.to_result() else {
-            return Ok(());
-        };
-        let changed: Vec<String> = plan
-            .keys
-            .iter()
-            .map(|diff| diff.key.to_text().into_owned())
-            .collect();
-        let note = match change.id {
-            None => "this run changed no key; etcdctl history lists the earlier changes".to_owned(),
-            // The file may also have keys of a rollout that was halted before.
-            Some(id) if flags.undo_on_failure && waited.is_halted_at(&changed) => {
-                match undo_halted(session, id, &rollouts, limit, &mut report).await {
-                    Ok(()) => {
-                        exit.message = Exit::incomplete(waited.causes.join("\n")).message;
-                        format!("change {id} was undone, which has ended the halt")
-                    }
-                    Err(note) => note,
-                }
-            }
-            Some(id) => {
-                let reason = match waited.outcome {
-                    _ if !flags.undo_on_failure => "",
-                    WaitOutcome::Halted { is_proven: false } => {
-                        ", since the failed host has not proven its name"
-                    }
-                    WaitOutcome::Halted { is_proven: true } => {
-                        ", since the halt is about other keys"
-                    }
-                    WaitOutcome::FaultyHosts => ", since it is not blamed",
-                    WaitOutcome::Applied | WaitOutcome::Superseded | WaitOutcome::TimedOut => {
-                        ", since no rollout is halted"
-                    }
-                };
-                format!(
-                    "change {id} was not undone{reason}; to take it back, run etcdctl undo {id}"
-                )
-            }
-        };
-        exit.message += &format!("\n{note}");
-        Err(exit)
+        apply(session, &flags, &keys, limit, &mut report).await
     });
     report.finish(outcome)
 }
 
-/// Undoes a change, and waits for the hosts. The error is a sentence.
-async fn undo_halted(
+async fn apply(
     session: &Session,
-    id: u64,
-    rollouts: &AwaitedRollouts,
+    flags: &ApplyFlags,
+    keys: &LoadedKeys<'_>,
     limit: Option<Duration>,
     report: &mut ChangeReport,
-) -> Result<(), String> {
-    let request = UndoRequest {
-        id,
-        // If this empties a prefix, the other hosts still run with it empty.
-        force: true,
-        message: "the rollout halted".to_owned(),
+) -> Result<(), Exit> {
+    let wanted = &keys.wanted;
+    if keys.is_secret() && !session.client.fetch_rollouts().await?.has_coordinator {
+        return Err(Exit::refused(SECRET_UNSUPPORTED));
+    }
+
+    let plan = keys.plan(session, report).await?;
+    let session = &session.with_secrecy(plan.is_secret);
+    let warnings = check_template_keys(session, wanted, &list_new_values(&plan)).await?;
+
+    let mut awaited = None;
+    if flags.change.wait {
+        awaited = Some(Awaited::find(session, wanted.api, &wanted.prefixes).await?);
+    }
+
+    let request = ApplyRequest {
+        wanted: wanted.clone(),
+        expect: Some(plan.state.clone()),
+        message: flags.change.message.clone().unwrap_or_default(),
+        undo_on_failure: flags.undo_on_failure && matches!(awaited, Some(Awaited::Hooks(_))),
+        secret: keys.is_secret(),
     };
-    let change = session
-        .client
-        .undo_change(&request)
-        .await
-        .map_err(Exit::from);
-    let change =
-        change.map_err(|exit| format!("the undo of change {id} failed: {}", exit.reason()))?;
-    let settle = async {
-        report.add_change("undo", &change, Some(id))?;
-        let waited = rollouts.wait(session, limit).await?;
-        report.add("undoWait", &waited.format_hosts(), waited.to_json())?;
-        waited.to_result()
+    let change = session.client.apply_keys(&request).await;
+    let change = change.map_err(|error| keys.explain(error))?;
+    report.add_change("change", &change, None)?;
+
+    let mut wait = ChangeWait {
+        session,
+        verb: Verb::Apply {
+            undo_on_failure: flags.undo_on_failure,
+        },
+        change: &change,
+        limit,
+        report,
     };
-    let settled = settle.await;
-    settled.map_err(|exit| format!("change {id} was undone, but after that: {}", exit.reason()))
+    let result = match awaited {
+        Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks)).await,
+        Some(Awaited::Rollouts(rollouts)) => {
+            Box::pin(legacy_wait::run(&mut wait, &rollouts, &plan)).await
+        }
+        None => return Ok(()),
+    };
+
+    // Limit the time, because the wait may have ended for lack of a response.
+    let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
+    result
 }

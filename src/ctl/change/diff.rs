@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHin
 
 use super::file::{KeysFileFlags, list_new_values};
 use super::report::ChangeReport;
-use crate::ctl::hook::{DIRECTORY, render_changes};
+use crate::ctl::hook::{DIRECTORY, check_template_keys, render_changes};
 use crate::ctl::{Exit, GlobalOptions, session};
 
 #[derive(Parser)]
@@ -47,15 +47,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         DiffFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
     let keys = flags.input.load(global)?;
     let global = GlobalOptions {
-        hides_values: flags.input.no_values,
+        hides_values: keys.hides_values(),
         ..global.clone()
     };
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
         let plan = keys.plan(session, &mut report).await?;
+        let session = &session.with_secrecy(plan.is_secret);
+        let changes = list_new_values(&plan);
+        check_template_keys(session, &keys.wanted, &changes).await?;
+
         if flags.render {
-            let (changes, shows_values) = (list_new_values(&plan), !flags.input.no_values);
+            let shows_values = !session.hides_values();
             let text = render_changes(
                 session,
                 &flags.hooks_dir,
@@ -66,6 +70,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             .await?;
             report.add("rendered", &text, text.as_str().into())?;
         }
+
         if plan.keys.is_empty() {
             Ok(())
         } else {

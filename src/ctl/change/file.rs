@@ -7,9 +7,10 @@ use clap::{Args, ValueHint};
 use serde_json::{Value, json};
 
 use super::report::ChangeReport;
+use crate::api::Api;
 use crate::client::HistoryError;
-use crate::ctl::hook::check_template_keys;
 use crate::ctl::mode::Mode;
+use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use crate::ctl::{Exit, GlobalOptions};
@@ -26,7 +27,7 @@ pub(super) struct KeysFileFlags {
         long,
         help = "Print the keys without their values, which may be secret. Also hides the output of a failed hook, and the request bodies of --debug."
     )]
-    pub(super) no_values: bool,
+    no_values: bool,
 }
 
 /// A keys file with the flags that named it.
@@ -41,10 +42,16 @@ impl KeysFileFlags {
     pub(super) fn load(&self, global: &GlobalOptions) -> Result<LoadedKeys<'_>, Exit> {
         let file = KeysFile::read(&self.file)
             .map_err(|error| Exit::usage(locate(&self.file, error.line, &error.to_string())))?;
+
         if file.api.is_none() && global.mode == Mode::Etcd {
             let text = "without `api:` these are v2 keys, which etcdctl get does not show here; add `api: v3` or `api: v2`";
             stderr::line(format_args!("warning: {}", locate(&self.file, None, text)));
         }
+        for (line, text) in file.list_warnings() {
+            let warning = locate(&self.file, Some(line), &text);
+            stderr::line(format_args!("warning: {warning}"));
+        }
+
         Ok(LoadedKeys {
             flags: self,
             wanted: file.to_wanted(),
@@ -54,19 +61,50 @@ impl KeysFileFlags {
 }
 
 impl LoadedKeys<'_> {
-    /// Reports the difference from the cluster. Fails if it has a template that does not parse.
+    pub(super) fn is_secret(&self) -> bool {
+        self.file.is_secret
+    }
+
+    pub(super) fn hides_values(&self) -> bool {
+        self.flags.no_values || self.file.is_secret
+    }
+
+    /// Reports the difference from the cluster, and the prefixes that the file no longer has.
     pub(super) async fn plan(
         &self,
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<PlannedChange, Exit> {
-        let plan = session.client.diff_keys(&self.wanted).await;
-        let plan = plan.map_err(|error| self.explain(error))?;
-        let no_values = self.flags.no_values;
+        let plan = self
+            .compare(session)
+            .await
+            .map_err(|error| self.explain(error))?;
+
+        let no_values = self.hides_values() || plan.is_secret;
         let json = plan.keys.iter().map(|diff| to_json(diff, no_values));
         report.add("keys", &format_plan(&plan, no_values), json.collect())?;
-        check_template_keys(session, &self.wanted, &list_new_values(&plan)).await?;
+
+        let dropped = &plan.dropped_prefixes;
+        if !dropped.is_empty() {
+            let text: String = dropped
+                .iter()
+                .map(|label| warn_of_dropped(&self.wanted, label))
+                .collect();
+            report.add("droppedPrefixes", &text, json!(dropped))?;
+        }
         Ok(plan)
+    }
+
+    async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
+        // Ask with a masked body first, because an earlier apply may have marked the keys as secret.
+        if session.prints_bodies() {
+            let masked = session.with_secrecy(true);
+            let plan = masked.client.diff_keys(&self.wanted).await?;
+            if plan.is_secret {
+                return Ok(plan);
+            }
+        }
+        session.client.diff_keys(&self.wanted).await
     }
 
     /// Adds the file and the line to a refusal of its content.
@@ -98,6 +136,44 @@ fn locate(path: &Path, line: Option<usize>, cause: &str) -> String {
     to_safe_line(format!("{}{line}: {cause}", path.display()).as_bytes())
 }
 
+/// Returns the warning about a prefix that a file no longer has, with the edit that removes its keys.
+fn warn_of_dropped(wanted: &WantedKeys, label: &str) -> String {
+    let (api, prefix) = match label.strip_prefix("v3:") {
+        Some(prefix) => (Api::V3, prefix),
+        None => (Api::V2, label),
+    };
+    let is_plain = prefix
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
+    let name = if is_plain {
+        prefix.to_owned()
+    } else {
+        json!(prefix).to_string()
+    };
+
+    let directory = format!("{prefix}/");
+    let has_kept_part = wanted
+        .prefixes
+        .iter()
+        .any(|kept| kept.starts_with(&directory));
+    let remedy = if api != wanted.api {
+        format!(
+            "apply a file with `api: {}`, and `{name}: {{}}` below `keys:`",
+            api.name()
+        )
+    } else if has_kept_part {
+        format!("apply once with `{name}:` as the prefix, and only the keys to keep below it")
+    } else {
+        format!("add `{name}: {{}}` below `keys:` and apply")
+    };
+
+    let warning = format!(
+        "warning: {} applied {label} before and no longer has it, so its keys stay; to remove them, {remedy}",
+        wanted.file
+    );
+    to_line(&warning) + "\n"
+}
+
 fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
     let mut text = String::new();
     let mut foreign: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
@@ -121,6 +197,7 @@ fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
                 .push(&diff.key);
         }
     }
+
     // On stdout, so that the reviewer of a saved diff sees it.
     for ((file, verb), keys) in foreign {
         text += &format!(

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 
+use super::ChangeFlags;
 use super::report::ChangeReport;
-use super::{ChangeFlags, find_awaited, wait_for_hosts};
+use super::wait::{Awaited, ChangeWait, Verb};
 use crate::api::Api;
-use crate::ctl::rollout::AwaitedRollouts;
+use crate::ctl::rollout::WaitDeadline;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
@@ -50,40 +51,47 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         force,
         message: change.message.clone().unwrap_or_default(),
     };
+
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
-        let mut rollouts = None;
+        let mut awaited = None;
+        let mut is_secret = false;
         if change.wait {
             let entry = session.client.fetch_change(id).await?;
+            is_secret = entry.is_secret;
+
             // Otherwise the member refuses the undo, and says why.
-            if let Some(api) = entry.api.filter(|_| !entry.is_partial) {
-                rollouts = Some(find_rollouts_of(session, api, &entry.keys).await?);
+            if let Some(api) = entry.api
+                && !entry.is_partial
+            {
+                awaited = Some(find_hooks_of(session, api, &entry.keys).await?);
             }
         }
+
         let undone = session.client.undo_change(&request).await?;
         report.add_change("change", &undone, Some(id))?;
-        let Some(rollouts) = rollouts else {
-            return Ok(());
-        };
-        let waited = wait_for_hosts(
-            session,
-            &rollouts,
+
+        let mut wait = ChangeWait {
+            session: &session.with_secrecy(is_secret),
+            verb: Verb::Undo,
+            change: &undone,
             limit,
-            &mut report,
-            "the change is undone",
-        )
-        .await?;
-        waited.to_result()
+            report: &mut report,
+        };
+        match awaited {
+            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks)).await,
+            Some(Awaited::Rollouts(rollouts)) => {
+                let deadline = WaitDeadline::new(limit);
+                wait.wait_for_keys(&rollouts, deadline).await?.to_result()
+            }
+            None => Ok(()),
+        }
     });
     report.finish(outcome)
 }
 
-/// Finds the rollouts that follow the keys of a change. Fails if there is none.
-async fn find_rollouts_of(
-    session: &Session,
-    api: Api,
-    keys: &[KeyDiff],
-) -> Result<AwaitedRollouts, Exit> {
+/// Finds the hooks that watch the keys of a change. Fails if there is none.
+async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<Awaited, Exit> {
     let mut paths: Vec<String> = keys
         .iter()
         .map(|diff| diff.key.to_text().into_owned())
@@ -100,5 +108,5 @@ async fn find_rollouts_of(
             paths = tracked.into_iter().map(|one| one.prefix).collect();
         }
     }
-    find_awaited(session, api, &paths).await
+    Awaited::find(session, api, &paths).await
 }

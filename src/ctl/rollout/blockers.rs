@@ -55,7 +55,7 @@ pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
 pub(super) fn awaits_retry(host: &ListedHost) -> bool {
     host.blocker
         .as_ref()
-        .is_some_and(|blocker| blocker.kind == "set-aside")
+        .is_some_and(|blocker| blocker.kind == ListedBlocker::SET_ASIDE)
 }
 
 impl Waiters<'_> {

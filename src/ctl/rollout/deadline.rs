@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::blockers::{Waiters, list_waiting_hooks};
 use super::explain::RESPONSE_TIMEOUT;
+use super::hooks::list_unregistered;
+use crate::client::{Fault, RecordError};
 use crate::ctl::session::Session;
 use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::report::{DEAD, NOT_RUNNING};
-use crate::fleet::rollout::{Overview, Phase};
+use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 
 /// The time without progress after which a wait without `--timeout` gives up, unless a live host is in a turn.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
@@ -18,18 +20,23 @@ const IDLE_LIMIT: Duration = Duration::from_secs(300);
 /// the default timeouts of a turn.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The time between two checks of a long turn.
-const EXTENSION: Duration = Duration::from_secs(10);
+/// The time between two checks of a long turn. An outage of the cluster that is shorter does not end the wait.
+const EXTENSION: Duration = Duration::from_secs(60);
+
+/// The time after which a poll is repeated at another member.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(20);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The end of a wait: fixed with `--timeout`, and otherwise postponed by progress.
-pub(super) struct WaitDeadline {
+pub(crate) struct WaitDeadline {
     timeout: Option<Duration>,
     last_progress: Instant,
     end: Instant,
 }
 
 impl WaitDeadline {
-    pub(super) fn new(timeout: Option<Duration>) -> Self {
+    pub(crate) fn new(timeout: Option<Duration>) -> Self {
         let now = Instant::now();
         Self {
             timeout,
@@ -48,11 +55,43 @@ impl WaitDeadline {
         }
     }
 
-    /// Returns whether the wait must give up. Without `--timeout`, a live host's turn postpones that.
-    pub(super) async fn check(&mut self, session: &Session, overview: &Overview) -> bool {
+    /// Repeats a request until a member answers or refuses it, or the time is over.
+    pub(super) async fn retry<T, F>(
+        &self,
+        session: &Session,
+        request: impl Fn() -> F,
+    ) -> Result<T, RecordError>
+    where
+        F: Future<Output = Result<T, RecordError>>,
+    {
+        loop {
+            let limit = self.remaining().clamp(RESPONSE_TIMEOUT, ATTEMPT_LIMIT);
+            let error = match timeout(limit, Box::pin(request())).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) => error,
+                Err(_) => RecordError::Unavailable("no response".to_owned()),
+            };
+            if error.fault() == Fault::Refused || self.remaining().is_zero() {
+                return Err(error);
+            }
+
+            session.client.prefer_next();
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Returns whether the wait must give up. Without `--timeout`, a live host's turn or step postpones that.
+    pub(super) async fn check(
+        &mut self,
+        session: &Session,
+        overview: &Overview,
+        hooks: &[HookResult],
+    ) -> bool {
         // Extend ahead of the end, so that one failed poll does not end the wait.
         let needs_extension = self.timeout.is_none() && self.remaining() < EXTENSION;
-        if needs_extension && !list_running_turns(overview).is_empty() {
+        if needs_extension && has_running_step(overview, hooks, self.last_progress.elapsed()) {
+            self.end = Instant::now() + 2 * EXTENSION;
+        } else if needs_extension && !list_running_turns(overview).is_empty() {
             let reports = match timeout(RESPONSE_TIMEOUT, session.client.read_fleet()).await {
                 Ok(Ok(view)) => view.hosts,
                 Ok(Err(_)) | Err(_) => Vec::new(),
@@ -75,6 +114,16 @@ impl WaitDeadline {
             ),
         }
     }
+}
+
+/// Returns whether a hook runs a step outside any turn, or the coordinator is waiting for a service. Both have their own limits.
+fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
+    let is_running = list_unregistered(overview, hooks)
+        .iter()
+        .any(|hook| matches!(hook.stage, HookStage::Changing | HookStage::RollingBack));
+    let is_observed = hooks.iter().any(|hook| hook.stage == HookStage::Observing);
+
+    is_running || is_observed && idle < UNOBSERVED_TURN_LIMIT
 }
 
 /// Returns whether a live host is in a turn, after `idle` without progress.
@@ -185,6 +234,25 @@ mod tests {
             let out = json!({"kind": "out", "host": "w1", "cause": {"kind": cause, "hook": "db"}});
             let overview = list_rollout("applied", &out, false);
             assert_eq!(has_live_turn(&overview, &reports, TEN_MINUTES), is_live);
+        }
+    }
+
+    #[test]
+    fn a_step_outside_a_rollout_counts_while_it_runs() {
+        let overview = list_rollout("changing", &Value::Null, false);
+
+        for (name, stage, is_running) in [
+            ("lb", "changing", true),
+            ("lb", "rolling-back", true),
+            ("lb", "waiting", false),
+            ("lb", "failed", false),
+            // A turn stays `changing` when its host dies.
+            ("app", "changing", false),
+        ] {
+            let hook =
+                json!({"host": "w1", "api": "v2", "key": "/a", "hook": name, "stage": stage});
+            let hooks = [serde_json::from_value(hook).expect("valid JSON")];
+            assert_eq!(has_running_step(&overview, &hooks, ONE_DAY), is_running);
         }
     }
 

@@ -6,13 +6,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use tokio::time::timeout;
 
-use crate::api::Api;
+use super::suspects::describe_origin;
 use crate::ctl::session::Session;
-use crate::ctl::terminal::diff::to_safe_line;
-use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::report::{self, view::Presence};
-use crate::fleet::rollout::advice::{format_command, format_resume};
-use crate::fleet::rollout::{Group, ListedHalt, ListedHost, ListedRollout, Phase};
+use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
+use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
 /// The timeout of a request that only adds to an explanation, and of the last one of a wait.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -21,10 +19,7 @@ pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and rebo
      misses edits of hook files: see etcdctl cluster-version";
 
 const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it and, with `show-output: readers`, so can \
-     those who may read all keys of the hook; as root: etcdctl rollout status";
-
-/// The number of a change's keys that are named.
-const KEYS_MAX: usize = 5;
+     those who may read all keys of the hook; as root";
 
 /// The hosts of some rollouts whose daemons do not report.
 #[derive(Default)]
@@ -75,6 +70,11 @@ pub(crate) fn to_line(text: &str) -> String {
 pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static str {
     let is_waiting =
         host.phase == Phase::Waiting || host.phase == Phase::Applied && host.waits_for.is_some();
+    let is_paused = host
+        .blocker
+        .as_ref()
+        .is_some_and(|blocker| blocker.kind == ListedBlocker::PAUSED);
+
     if host.is_held() {
         "held"
     } else if !is_waiting && host.phase == Phase::Applied && host.service_fault.is_some() {
@@ -85,6 +85,8 @@ pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static
         "cannot begin"
     } else if rollout.halt.is_some() {
         "halted"
+    } else if is_paused {
+        "paused"
     } else {
         "waiting"
     }
@@ -117,35 +119,60 @@ pub(super) async fn describe_cause(
     rollout: &ListedRollout,
     halt: &ListedHalt,
 ) -> Vec<String> {
-    let time = (halt.time).and_then(|time| Timestamp::from_second(i64::try_from(time).ok()?).ok());
+    let mut lines = describe_step(session, halt);
+    let origin = describe_origin(session, rollout, halt).await;
+    lines.extend(origin.iter().map(|line| to_line(line)));
+    lines
+}
+
+/// Returns the time, the step and the output of a halt.
+pub(super) fn describe_step(session: &Session, halt: &ListedHalt) -> Vec<String> {
     let facts = [
-        time.map(|time| format!("at {}", time.strftime("%F %TZ"))),
+        halt.time
+            .and_then(format_time)
+            .map(|time| format!("at {time}")),
         halt.step.as_ref().map(|step| format!("in the step {step}")),
     ];
     let mut lines = vec![Vec::from_iter(facts.into_iter().flatten()).join(", ")];
     lines.retain(|line| !line.is_empty());
-    lines.extend(describe_output(session, halt));
 
-    let change = find_change(session, rollout.group.api, &rollout.keys, halt.index);
-    if let Ok(Some(change)) = timeout(RESPONSE_TIMEOUT, change).await {
-        lines.push(describe_change(&change));
-        lines.push(format!(
-            "to see that change: etcdctl history --show {}",
-            change.id
-        ));
-    }
+    lines.extend(describe_output(session, halt));
     lines.iter().map(|line| to_line(line)).collect()
+}
+
+/// Formats a number of seconds since 1970.
+pub(super) fn format_time(seconds: u64) -> Option<String> {
+    let time = Timestamp::from_second(i64::try_from(seconds).ok()?).ok()?;
+    Some(time.strftime("%F %TZ").to_string())
+}
+
+pub(super) fn indent(lines: Vec<String>) -> impl Iterator<Item = String> {
+    lines.into_iter().map(|line| format!("  {line}"))
+}
+
+/// Removes the output of failed steps, which may quote values.
+pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
+    for rollout in rollouts {
+        for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
+            halt.output = None;
+        }
+    }
 }
 
 /// Quotes the output of the failed step, or says who can read it and where.
 fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
+    // Unlike `rollout status`, this command still has the output after an undo.
+    let show = format_host_command("show", &halt.host);
+
     match &halt.output {
         Some(_) if session.hides_values() => {
-            vec!["--no-values hides its output; to see it: etcdctl rollout status".to_owned()]
+            vec![format!(
+                "its output is hidden, like the values; root can read it with {show}"
+            )]
         }
         Some(output) => output.lines().map(|line| format!("| {line}")).collect(),
         None if halt.is_output_withheld || halt.state.is_empty() => {
-            vec![OUTPUT_WITHHELD.to_owned()]
+            vec![format!("{OUTPUT_WITHHELD}: {show}")]
         }
         None => Vec::new(),
     }
@@ -162,6 +189,7 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
             host.name
         ));
     }
+
     if (rollout.hosts.iter()).any(|host| host.name == halt.host && host.phase.is_undone()) {
         let preview = format_command("hook run --once", &[rollout.group.hook.as_str()], &[]);
         lines.push(format!(
@@ -171,10 +199,11 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
     }
     if halt.is_of_file {
         lines.push(format!(
-            "{} has passed with another hook file; hosts that may have the failed edit stay halted",
+            "the keys work with another hook file; hosts whose file may have the mistake that failed on {} stay halted",
             halt.host
         ));
     }
+
     let resume = format_resume(&rollout.group);
     lines.push(format!(
         "correct the keys or the hook file, or try again: {resume}"
@@ -182,47 +211,8 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
     lines.iter().map(|line| to_line(line)).collect()
 }
 
-/// Returns the last recorded change at or below some keys, up to an index. None if a request fails.
-pub(super) async fn find_change(
-    session: &Session,
-    api: Api,
-    keys: &[String],
-    index: u64,
-) -> Option<HistoryEntry> {
-    let mut changes = Vec::new();
-    for key in keys {
-        let query = HistoryQuery {
-            key: Some(key.clone()),
-            api: Some(api),
-            max_index: Some(index),
-            limit: Some(1),
-            ..HistoryQuery::default()
-        };
-        changes.extend(session.client.fetch_history(&query).await.ok()?.changes);
-    }
-    changes.into_iter().max_by_key(|change| change.id)
-}
-
-fn describe_change(change: &HistoryEntry) -> String {
-    let keys = change.keys.iter().take(KEYS_MAX);
-    let mut keys = Vec::from_iter(keys.map(|diff| to_safe_line(&diff.key)));
-    let more = change.key_count.saturating_sub(keys.len());
-    keys.extend((more > 0).then(|| format!("{more} more")));
-    let subject = change
-        .message
-        .as_deref()
-        .and_then(|text| text.lines().next());
-    format!(
-        "last recorded change: {} at {} by {}{}",
-        keys.join(", "),
-        change.time.replace('T', " "),
-        change.by,
-        subject.map(|text| format!(": {text}")).unwrap_or_default()
-    )
-}
-
 /// Groups the hosts by their hook files, if those differ.
-pub(super) fn describe_files(rollout: &ListedRollout) -> Option<String> {
+pub(crate) fn describe_files(rollout: &ListedRollout) -> Option<String> {
     let mut files: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for host in &rollout.hosts {
         if let Some(file) = &host.file {

@@ -1,9 +1,11 @@
 //! The explanations of faults that halt nothing: hosts that are set aside or lack a service, and unhealthy instances.
 
+use std::collections::BTreeSet;
+
 use super::explain::to_line;
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::state::Health;
-use crate::fleet::rollout::{ListedHost, ListedRollout, Overview};
+use crate::fleet::rollout::{ListedHost, ListedRollout, Obstacle, Overview};
 
 /// A host that is set aside, or whose service is not healthy after a change.
 pub(crate) struct HostFault<'a> {
@@ -75,6 +77,21 @@ pub(crate) fn list_unhealthy_instances(overview: &Overview) -> Vec<UnhealthyInst
         });
     }
     unhealthy
+}
+
+/// Describes the lost instances on the hosts of the rollouts, and on the hosts that those wait for.
+pub(super) fn describe_lost_instances(overview: &Overview) -> Vec<String> {
+    let mut involved = BTreeSet::new();
+    for host in overview.rollouts.iter().flat_map(|rollout| &rollout.hosts) {
+        involved.insert(host.name.as_str());
+        involved.extend(host.waits_for.as_ref().and_then(Obstacle::host));
+    }
+
+    list_unhealthy_instances(overview)
+        .into_iter()
+        .filter(|instance| instance.is_lost && involved.contains(instance.host))
+        .map(|instance| instance.text)
+        .collect()
 }
 
 fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostFault<'a>> {

@@ -1,22 +1,31 @@
-//! `etcdctl rollout`: shows, resumes and waits for the changes that hosts apply in turns.
+//! `etcdctl rollout`: shows, pauses, resumes and waits for the changes that hosts apply in turns.
 
 pub(super) mod blockers;
 mod deadline;
 pub(super) mod explain;
 pub(super) mod faults;
+mod follow;
+mod followed;
+mod hooks;
 mod operator;
 mod outcome;
 mod progress;
 mod selection;
 mod status;
+mod suspects;
 mod targets;
 mod wait;
 
 use clap::{Arg, ArgMatches, Command};
 
+pub(crate) use self::deadline::WaitDeadline;
+pub(crate) use self::follow::AwaitedHooks;
+pub(crate) use self::followed::FollowedChange;
 pub(crate) use self::outcome::{WaitOutcome, WaitReport};
+pub(crate) use self::progress::print_progress;
 use self::selection::RolloutSelection;
 pub(crate) use self::status::explain_host;
+pub(crate) use self::suspects::name_suspects;
 pub(crate) use self::wait::{AwaitedRollouts, find_overlapping};
 use super::{Exit, GlobalOptions, args, global, session};
 use crate::agent::hook::Api;
@@ -48,7 +57,7 @@ pub(crate) fn command() -> Command {
     };
 
     Command::new("rollout")
-        .about("Show, wait for or resume the changes that hosts apply in turns.")
+        .about("Show, wait for, pause or resume the changes that hosts apply in turns.")
         .subcommand_required(true)
         .after_help("Example: etcdctl rollout status")
         .subcommands([
@@ -60,7 +69,7 @@ pub(crate) fn command() -> Command {
             .arg(key()),
             verb(
                 "wait",
-                "Wait until every host that is not drained has applied the present keys and hook file.",
+                "Wait until every host that is not drained or silent has applied the present keys and hook file.",
                 "Example: etcdctl set /config/app/port 8081 && etcdctl rollout wait /config/app --timeout 10m\n\
                  Exits with 5, and names the hosts that lack the change, if it is halted, a host stays faulty or the time is over.",
             )
@@ -73,6 +82,19 @@ pub(crate) fn command() -> Command {
                 )
                 .value_parser(global::parse_seconds),
             ]),
+            verb(
+                "pause",
+                "Let running turns finish, and grant no more except for an undo or a rollback.",
+                "Example: etcdctl rollout pause /config/app\n\
+                 Needs write permission for the hook's first key, and cluster version 6. Hooks without rollout go on.",
+            )
+            .arg(key().required(true)),
+            verb(
+                "unpause",
+                "End a pause. A halt stays until resume, or until the keys change.",
+                "Example: etcdctl rollout unpause /config/app",
+            )
+            .arg(key().required(true)),
             verb(
                 "resume",
                 "Try a halted change again, beginning with the host that rolled back. Hosts that are set aside try again too.",
@@ -102,7 +124,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage(
-            "rollout: expected status, wait, resume, release or override",
+            "rollout: expected status, wait, pause, unpause, resume, release or override",
         ));
     };
     let selection = RolloutSelection::read(matches);
@@ -116,6 +138,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
         match verb {
             "wait" => wait::run(session, selection, overview, limit).await,
+            "pause" | "unpause" => operator::set_pause(session, overview, verb == "pause").await,
             "resume" => operator::resume(session, overview).await,
             "release" if overview.has_rule && selection.is_all() => {
                 operator::release_everywhere(session, overview, host()).await

@@ -1,10 +1,58 @@
-//! `etcdctl rollout resume`, `release` and `override`: the commands that end a halt or a wait.
+//! `etcdctl rollout pause`, `unpause`, `resume`, `release` and `override`: the commands that steer a rollout.
 
 use super::explain::{describe, to_line};
 use crate::ctl::Exit;
 use crate::ctl::security::auth::print_done;
 use crate::ctl::session::Session;
+use crate::fleet::rollout::advice::{format_resume, format_unpause};
 use crate::fleet::rollout::{Group, ListedRollout, Order, Overview, Phase};
+
+/// Begins or ends the pauses of the rollouts.
+pub(super) async fn set_pause(
+    session: &Session,
+    overview: Overview,
+    is_paused: bool,
+) -> Result<(), Exit> {
+    if !overview.has_coordinator {
+        return Err(Exit::refused(
+            "a pause needs cluster version 6: upgrade all members, then run etcdctl cluster-version raise",
+        ));
+    }
+
+    let mut lines = Vec::new();
+    for rollout in &overview.rollouts {
+        let group = &rollout.group;
+        if let Err(error) = session.client.set_pause(group, is_paused).await {
+            let mut exit = Exit::from(error);
+            if exit.is_unauthorized {
+                let key = to_line(&group.label());
+                exit.message += &format!(": this needs write permission for {key}");
+            }
+
+            // Name the rollouts that have changed, because the caller may lack the permission for only this one.
+            exit.message
+                .extend(lines.iter().map(|line| format!("\n{line}")));
+            return Err(exit);
+        }
+
+        let state = if is_paused {
+            "paused"
+        } else if rollout.paused_at.is_some() {
+            "unpaused"
+        } else {
+            "is not paused"
+        };
+        let mut line = format!("Rollout of {} {state}", describe(group));
+        if !is_paused && rollout.halt.is_some() {
+            line += &format!(
+                "; it is still halted; to try again: {}",
+                format_resume(group)
+            );
+        }
+        lines.push(line);
+    }
+    print_done(session, &lines.join("\n"))
+}
 
 /// Ends the halts of the rollouts, and lets their hosts that are set aside try again.
 pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), Exit> {
@@ -18,6 +66,12 @@ pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), 
         let names = Vec::from_iter(set_aside.map(|host| to_line(&host.name)));
         if !names.is_empty() {
             line += &format!("; {} may try again", names.join(", "));
+        }
+        if rollout.paused_at.is_some() {
+            line += &format!(
+                "; it is still paused; to continue: {}",
+                format_unpause(&rollout.group)
+            );
         }
         lines.push(line);
 

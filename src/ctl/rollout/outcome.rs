@@ -5,24 +5,27 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::deadline::WaitDeadline;
-use super::explain::{self, SilentHosts, describe, name_phase, to_line};
-use super::faults::list_unhealthy_instances;
+use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
+use super::faults::describe_lost_instances;
+use super::hooks::{
+    DETAILED_FAILURES_MAX, HookLine, detail_hook, format_label, list_hosts_at, list_unregistered,
+    name_stage, summarize_hook,
+};
 use super::status::list_notes;
 use super::targets::{WaitTargets, has_halted_by_loss};
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, Output};
 use crate::fleet::rollout::advice::format_host_command;
-use crate::fleet::rollout::{ListedHost, ListedRollout, Obstacle, Overview, Phase};
+use crate::fleet::rollout::{HookStage, ListedHost, ListedRollout, Overview, Phase};
 use crate::host::stderr;
 use crate::plural::counted;
 
-const DRAINED: &str = "drained, not waited for";
 const UNCONFIRMED: &str = "has not confirmed its files";
 
 /// The end of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitOutcome {
-    /// All hosts that are not drained have the change.
+    /// All hosts that are not drained or silent have the change.
     Applied,
     /// The change has failed on a host. Only the report of a proven host may cause an undo.
     Halted {
@@ -30,6 +33,8 @@ pub(crate) enum WaitOutcome {
     },
     /// All hosts have the change, except some whose faults are not blamed on it.
     FaultyHosts,
+    /// A hook without `rollout` is failing, or some hook cannot try the keys.
+    FailedHooks,
     /// A later change has undone it, or has replaced it after a failure.
     Superseded,
     TimedOut,
@@ -43,7 +48,7 @@ pub(crate) struct WaitReport {
     /// Not read after a success.
     silent: SilentHosts,
     failure: Option<String>,
-    /// The start of the failure and the cause of each halt, without what an undo outdates.
+    /// The cause of each halt, without what an undo outdates.
     pub(crate) causes: Vec<String>,
 }
 
@@ -69,30 +74,33 @@ impl WaitReport {
     ) {
         let verdict = match self.outcome {
             WaitOutcome::Applied => return,
-            WaitOutcome::Halted { .. } => "halted".to_owned(),
+            WaitOutcome::Halted { .. } => "the rollout is halted".to_owned(),
             WaitOutcome::FaultyHosts => format!(
-                "complete except on {}; the change is not blamed",
+                "the rollout is complete except on {}; the change is not blamed",
                 self.name_pending_hosts()
             ),
-            WaitOutcome::Superseded => "superseded".to_owned(),
-            WaitOutcome::TimedOut => deadline.describe(),
+            WaitOutcome::FailedHooks => "not all hooks have applied the keys".to_owned(),
+            WaitOutcome::Superseded => "the rollout is superseded".to_owned(),
+            WaitOutcome::TimedOut => format!("the rollout is {}", deadline.describe()),
         };
 
         self.silent = SilentHosts::read(session, &self.overview.rollouts).await;
-        let mut lines = vec![format!("the rollout is {verdict}")];
-        self.causes.clone_from(&lines);
+        let mut lines = vec![verdict];
         for rollout in &self.overview.rollouts {
             if let Some(halt) = &rollout.halt {
-                let (start, indent) = (lines.len(), |line: &String| format!("  {line}"));
+                let start = lines.len();
                 lines.push(explain::summarize_halt(&rollout.group, halt));
-                let cause = explain::describe_cause(session, rollout, halt).await;
-                lines.extend(cause.iter().map(indent));
+                lines.extend(indent(
+                    explain::describe_cause(session, rollout, halt).await,
+                ));
                 self.causes.extend_from_slice(&lines[start..]);
-                lines.extend(explain::list_remedies(rollout, halt).iter().map(indent));
+                lines.extend(indent(explain::list_remedies(rollout, halt)));
             }
+
             let hosts = rollout.hosts.iter();
-            let hosts =
-                hosts.filter(|host| host.is_drained || self.targets.is_pending(rollout, host));
+            let hosts = hosts.filter(|host| {
+                self.is_skipped(rollout, host) || self.targets.is_pending(rollout, host)
+            });
             let notes = hosts.filter_map(|host| {
                 let remedy = self.advise(rollout, host);
                 (!has_host_list || !remedy.is_empty())
@@ -102,7 +110,15 @@ impl WaitReport {
             lines.extend(notes.map(|note| format!("{}: {note}", describe(&rollout.group))));
         }
 
-        lines.extend(self.describe_instances());
+        let unfinished = self.targets.list_unfinished_hooks(&self.overview);
+        for (position, hook) in unfinished.into_iter().enumerate() {
+            lines.push(summarize_hook(hook));
+            if position < DETAILED_FAILURES_MAX {
+                lines.extend(indent(detail_hook(session, hook, 0).await));
+            }
+        }
+
+        lines.extend(describe_lost_instances(&self.overview));
         if self.outcome == WaitOutcome::TimedOut {
             lines.extend(self.silent.error.clone());
         }
@@ -112,38 +128,47 @@ impl WaitReport {
 
     /// Removes the output of failed steps, which may quote values, from the JSON.
     pub(super) fn hide_output(&mut self) {
-        for rollout in &mut self.overview.rollouts {
-            for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
-                halt.output = None;
-            }
-        }
+        explain::hide_output(&mut self.overview.rollouts);
     }
 
-    /// Formats a line for each host. With several rollouts, it begins with that of the host.
+    /// Formats a line for each host of each rollout, and then for each other hook.
     pub(crate) fn format_hosts(&self) -> String {
-        let lines = self.list_hosts().into_iter().map(|(rollout, host)| {
-            let line = self.describe_host(rollout, host);
-            if self.overview.rollouts.len() > 1 {
-                format!("{}: {line}\n", describe(&rollout.group))
-            } else {
-                format!("{line}\n")
-            }
-        });
-        lines.collect()
+        let mut text = String::new();
+        for (rollout, host) in self.list_hosts() {
+            let label = format_label(&self.overview, &rollout.group);
+            text += &format!("{label}{}\n", self.describe_host(rollout, host));
+        }
+
+        for hook in list_unregistered(&self.overview, &self.targets.hooks) {
+            text += &HookLine::new(hook).format(&self.overview);
+        }
+        text
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let (mut pending, mut drained): (Vec<&String>, Vec<&String>) = Default::default();
+        let mut pending = Vec::new();
+        let mut drained = Vec::new();
         for (rollout, host) in self.list_hosts() {
-            pending.extend(self.targets.is_pending(rollout, host).then_some(&host.name));
-            drained.extend(host.is_drained.then_some(&host.name));
+            if host.is_drained {
+                drained.push(&host.name);
+            } else if self.targets.is_pending(rollout, host) {
+                pending.push(host.name.as_str());
+            }
         }
+        for hook in self.targets.list_unfinished_hooks(&self.overview) {
+            pending.push(&hook.host);
+        }
+
+        let mut left_out = list_hosts_at(&self.targets.hooks, HookStage::is_left_out);
+        left_out.retain(|host| !pending.contains(host));
         json!({
             "rollouts": self.overview.rollouts,
             "silent": self.silent.names,
             "complete": self.outcome == WaitOutcome::Applied,
             "pending": pending,
             "drained": drained,
+            "leftOut": left_out,
+            "hooks": list_unregistered(&self.overview, &self.targets.hooks),
         })
     }
 
@@ -168,16 +193,19 @@ impl WaitReport {
             let _ = output.print_result("", &self.to_json());
             return self.to_result();
         }
+
         let mut text = String::new();
         for rollout in &self.overview.rollouts {
             let name = describe(&rollout.group);
-            let (drained, applied): (Vec<_>, Vec<_>) =
-                rollout.hosts.iter().partition(|host| host.is_drained);
+            let (skipped, applied): (Vec<_>, Vec<_>) = rollout
+                .hosts
+                .iter()
+                .partition(|host| self.is_skipped(rollout, host));
             text += &format!(
                 "{name}: applied on {}\n",
                 counted(applied.len(), "host", "hosts")
             );
-            for host in drained {
+            for host in skipped {
                 text += &format!("{name}: {}\n", self.describe_host(rollout, host));
             }
             if let Some(note) = explain::describe_old_agents(rollout) {
@@ -207,26 +235,17 @@ impl WaitReport {
         Vec::from_iter(names).join(", ")
     }
 
-    /// Describes the lost instances on the hosts of the rollouts, and on the hosts that those wait for.
-    fn describe_instances(&self) -> Vec<String> {
-        let mut involved = BTreeSet::new();
-        for (_, host) in self.list_hosts() {
-            involved.insert(host.name.as_str());
-            involved.extend(host.waits_for.as_ref().and_then(Obstacle::host));
-        }
-
-        list_unhealthy_instances(&self.overview)
-            .into_iter()
-            .filter(|instance| instance.is_lost && involved.contains(instance.host))
-            .map(|instance| instance.text)
-            .collect()
+    fn is_skipped(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
+        host.is_drained || self.targets.is_left_out(rollout, host)
     }
 
     fn describe_host(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
         let name = to_line(&host.name);
         if !self.targets.is_pending(rollout, host) {
             let state = if host.is_drained {
-                DRAINED
+                name_stage(HookStage::Drained)
+            } else if self.targets.is_left_out(rollout, host) {
+                name_stage(HookStage::Silent)
             } else if self.outcome == WaitOutcome::Superseded {
                 "has a later change"
             } else {
@@ -234,6 +253,7 @@ impl WaitReport {
             };
             return format!("{name}: {state}");
         }
+
         let phase = if host.is_held() {
             "held, since this cluster lacks its keys (restore a backup, or run etcdctl hook accept there)"
         } else if host.phase != Phase::Applied || host.waits_for.is_some() {
@@ -251,6 +271,7 @@ impl WaitReport {
         } else {
             "has not asked for a turn"
         };
+
         let notes = [
             self.silent.has(&host.name).then_some("silent"),
             Some(phase),
@@ -272,7 +293,7 @@ impl WaitReport {
             && self.targets.is_unconfirmed(rollout, host)
     }
 
-    /// Returns the remedy for a host that the wait has timed out on, and that no other host holds up.
+    /// Returns the remedy for a host that the wait has given up on, and that no other host holds up.
     fn advise(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
         let is_stuck = self.silent.has(&host.name)
             || self.is_unresponsive(rollout, host)
@@ -282,9 +303,14 @@ impl WaitReport {
                 && host.set_aside.is_none()
                 && host.service_fault.is_none()
                 && rollout.halt.is_none();
-        if self.outcome != WaitOutcome::TimedOut || host.is_drained || !is_stuck {
+        let has_given_up = matches!(
+            self.outcome,
+            WaitOutcome::TimedOut | WaitOutcome::FailedHooks
+        );
+        if !has_given_up || self.is_skipped(rollout, host) || !is_stuck {
             return String::new();
         }
+
         let (purpose, verb) = if self.overview.has_rule && !self.silent.has(&host.name) {
             ("to take it out of service and go on", "drain")
         } else {

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::blockers::list_waiting_hooks;
-use super::explain::{SilentHosts, describe, name_phase, to_line};
+use super::explain::{SilentHosts, describe, name_phase};
+use super::hooks::{HookLine, format_label, list_unregistered, name_stage};
 use super::targets::WaitTargets;
-use crate::fleet::rollout::advice::format_host_command;
-use crate::fleet::rollout::state::Health;
-use crate::fleet::rollout::{Group, ListedHost, ListedRollout, Overview, Phase};
-
-const APPLIED: &str = "applied";
+use crate::ctl::Output;
+use crate::ctl::session::Session;
+use crate::fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
+use crate::host::stderr;
 
 /// The steps that a wait has seen.
 #[derive(Default)]
@@ -22,132 +22,133 @@ pub(super) struct WaitProgress {
     stuck: BTreeSet<String>,
 }
 
-/// The changes between two polls.
-pub(super) struct ProgressUpdate {
-    /// The new steps, and the waits that have become stuck.
-    pub(super) lines: Vec<String>,
-    pub(super) has_advanced: bool,
-}
-
-/// The current step of one host in a rollout.
-struct HostStep<'a> {
-    host: &'a str,
-    name: &'static str,
-    detail: Option<&'a str>,
-}
-
 impl WaitProgress {
-    /// Compares the result of a poll with the earlier ones.
-    pub(super) fn update(&mut self, targets: &WaitTargets, overview: &Overview) -> ProgressUpdate {
-        let mut lines = Vec::new();
+    /// Prints the new steps and the waits that have become stuck. Returns whether anything has advanced.
+    pub(super) fn print(
+        &mut self,
+        session: &Session,
+        overview: &Overview,
+        steps: Vec<HookLine<'_>>,
+    ) -> bool {
         let seen_before = self.seen.len();
+
+        let mut by_group: BTreeMap<&Group, Vec<HookLine<'_>>> = BTreeMap::new();
+        for step in steps {
+            by_group.entry(step.group).or_default().push(step);
+        }
+        for (group, steps) in &by_group {
+            let label = format_label(overview, group);
+            for line in self.take_new_steps(steps) {
+                print_progress(session, &format!("{label}{line}"));
+            }
+        }
+
         let mut stuck = BTreeSet::new();
-
-        for rollout in &overview.rollouts {
-            let name = describe(&rollout.group);
-            for line in self.take_new_steps(targets, rollout) {
-                if overview.rollouts.len() > 1 {
-                    lines.push(format!("{name}: {line}"));
-                } else {
-                    lines.push(line);
-                }
-            }
-
-            for host in &rollout.hosts {
-                if is_dead(overview, host) && targets.is_pending(rollout, host) {
-                    let drain = format_host_command("drain", &host.name);
-                    stuck.insert(to_line(&format!(
-                        "{name}: {} is silent; start it or, to finish without it, run {drain}",
-                        host.name
-                    )));
-                }
-            }
-
+        for rollout in overview
+            .rollouts
+            .iter()
+            .filter(|rollout| by_group.contains_key(&rollout.group))
+        {
             for waiters in list_waiting_hooks(rollout) {
                 self.seen.insert((rollout.group.clone(), waiters.reason()));
                 if waiters.is_stuck() {
                     let text = waiters.describe(&SilentHosts::default());
-                    stuck.insert(format!("{name}: {text}"));
+                    stuck.insert(format!("{}: {text}", describe(&rollout.group)));
                 }
             }
         }
-
         for warning in stuck.difference(&self.stuck) {
-            lines.push(format!("etcdctl: warning: {warning}"));
+            print_progress(session, &format!("etcdctl: warning: {warning}"));
         }
         self.stuck = stuck;
 
-        ProgressUpdate {
-            lines,
-            has_advanced: self.seen.len() > seen_before,
-        }
+        self.seen.len() > seen_before
     }
 
-    /// Returns a line such as `[1/3] w2: changing` for each host whose step differs from its last one.
-    fn take_new_steps(&mut self, targets: &WaitTargets, rollout: &ListedRollout) -> Vec<String> {
-        let to_id = |step: &HostStep<'_>| (rollout.group.clone(), step.host.to_owned());
-        let hosts = Vec::from_iter(rollout.hosts.iter().filter(|host| !host.is_drained));
-        let (old, mut new): (Vec<_>, Vec<_>) = hosts
+    /// Returns a line such as `[1/3] w2: changing` for each host of one hook whose step differs from its last one.
+    fn take_new_steps(&mut self, steps: &[HookLine<'_>]) -> Vec<String> {
+        let to_id = |step: &HookLine<'_>| (step.group.clone(), step.host.to_owned());
+        let has_begun = |step: &&HookLine<'_>| {
+            step.state != name_stage(HookStage::Waiting) || step.detail.is_some()
+        };
+        let (old, mut new): (Vec<_>, Vec<_>) = steps
             .iter()
-            .filter_map(|host| find_step(targets, rollout, host))
-            .partition(|step| self.printed.get(&to_id(step)) == Some(&step.name));
+            .filter(has_begun)
+            .partition(|step| self.printed.get(&to_id(step)) == Some(&step.state));
 
         // List finished hosts first, because the end of one turn precedes the start of the next.
-        new.sort_by_key(|step| step.name != APPLIED);
-        let mut finished = old.iter().filter(|step| step.name == APPLIED).count();
+        new.sort_by_key(|step| !step.is_applied());
+        let mut finished = old.iter().filter(|step| step.is_applied()).count();
+        let total = steps.iter().filter(|step| !step.is_left_out).count();
 
         let mut lines = Vec::new();
         for step in new {
-            if step.name == APPLIED {
+            if step.is_applied() {
                 finished += 1;
             }
-            let event = format!("{}: {}", step.host, step.name);
-            let mut line = format!("[{finished}/{}] {event}", hosts.len());
-            if let Some(detail) = step.detail {
-                line += &format!(" ({detail})");
-            }
+            lines.push(format!("[{finished}/{total}] {}", step.describe()));
 
-            lines.push(to_line(&line));
-            self.printed.insert(to_id(&step), step.name);
-            self.seen.insert((rollout.group.clone(), event));
+            self.printed.insert(to_id(step), step.state);
+            self.seen
+                .insert((step.group.clone(), format!("{}: {}", step.host, step.state)));
         }
         lines
     }
 }
 
-/// Returns whether a host has fallen silent outside of a turn, a reboot and a drain.
-fn is_dead(overview: &Overview, host: &ListedHost) -> bool {
-    let is_silent = overview
-        .instances
-        .iter()
-        .any(|instance| instance.host == host.name && instance.health == Health::Silent.name());
-    is_silent && host.out.is_none() && !host.is_drained
+/// Prints a line to standard error, except with JSON, where scripts parse all of that as the error.
+pub(crate) fn print_progress(session: &Session, line: &str) {
+    if session.output != Output::Json {
+        stderr::line(line);
+    }
 }
 
-/// Returns a host's step, or none if its record may still be about an earlier change.
-fn find_step<'a>(
-    targets: &WaitTargets,
-    rollout: &ListedRollout,
-    host: &'a ListedHost,
-) -> Option<HostStep<'a>> {
-    let is_running = matches!(host.phase, Phase::Changing | Phase::RollingBack);
-    if targets.is_unconfirmed(rollout, host) && !is_running {
-        return None;
+/// Lists the step of each hook on its way to the targets of a wait.
+pub(super) fn list_steps<'a>(
+    targets: &'a WaitTargets,
+    overview: &'a Overview,
+) -> Vec<HookLine<'a>> {
+    let mut steps = Vec::new();
+    for rollout in &overview.rollouts {
+        let hosts = rollout.hosts.iter().filter(|host| !host.is_drained);
+        steps.extend(hosts.map(|host| find_step(targets, rollout, host)));
     }
 
-    let (name, detail) = if !targets.is_pending(rollout, host) {
-        (APPLIED, None)
-    } else if host.phase == Phase::Applied && host.waits_for.is_none() {
-        let fault = host.service_fault.as_ref()?;
-        (name_phase(rollout, host), Some(&fault.reason))
-    } else {
-        let reason = host.reason.as_ref().or(host.wait_reason.as_ref());
-        (name_phase(rollout, host), reason)
-    };
+    steps.extend(
+        list_unregistered(overview, &targets.hooks)
+            .into_iter()
+            .map(HookLine::new),
+    );
+    steps
+}
 
-    Some(HostStep {
+/// Returns a host's step. It is a wait without a reason while the host's record may be about an earlier change.
+fn find_step<'a>(
+    targets: &WaitTargets,
+    rollout: &'a ListedRollout,
+    host: &'a ListedHost,
+) -> HookLine<'a> {
+    let mut step = HookLine {
+        group: &rollout.group,
         host: &host.name,
-        name,
-        detail: detail.map(String::as_str),
-    })
+        state: name_stage(HookStage::Waiting),
+        detail: None,
+        is_left_out: targets.is_left_out(rollout, host),
+    };
+    let is_running = matches!(host.phase, Phase::Changing | Phase::RollingBack);
+
+    if step.is_left_out {
+        step.state = name_stage(HookStage::Silent);
+    } else if targets.is_unconfirmed(rollout, host) && !is_running {
+        return step;
+    } else if !targets.is_pending(rollout, host) {
+        step.state = name_stage(HookStage::Applied);
+    } else if host.phase != Phase::Applied || host.waits_for.is_some() {
+        step.state = name_phase(rollout, host);
+        step.detail = host.reason.as_deref().or(host.wait_reason.as_deref());
+    } else if let Some(fault) = &host.service_fault {
+        step.state = name_phase(rollout, host);
+        step.detail = Some(&fault.reason);
+    }
+    step
 }

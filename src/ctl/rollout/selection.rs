@@ -32,6 +32,11 @@ impl RolloutSelection {
         }
     }
 
+    /// Returns whether it also selects hooks without `rollout`, which only the coordinator knows.
+    pub(super) fn has_all_hooks(&self, overview: &Overview) -> bool {
+        overview.has_coordinator && matches!(self, Self::Overlapping { .. })
+    }
+
     pub(super) fn is_all(&self) -> bool {
         matches!(
             self,
@@ -80,6 +85,10 @@ impl RolloutSelection {
             Self::Overlapping { api, prefixes } => (Some(*api), Some(prefixes.join(" or "))),
         };
         (overview.rollouts).retain(|rollout| api.is_none_or(|api| api == rollout.group.api));
+        if self.has_all_hooks(&overview) {
+            return Ok(overview);
+        }
+
         let Some(key) = named.filter(|_| overview.rollouts.is_empty()) else {
             return Ok(overview);
         };

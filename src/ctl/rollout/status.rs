@@ -8,7 +8,7 @@ use super::faults::{HostFault, list_host_faults, list_unhealthy_instances};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
-use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::advice::{format_host_command, format_unpause};
 use crate::fleet::rollout::{ListedHost, ListedRollout, Overview};
 
 /// Prints the rollouts, the reboots that wait, and the instances that are not healthy.
@@ -116,6 +116,7 @@ async fn format_rollout(
             text += &format!("\n  {line}");
         }
     }
+
     let rows = Vec::from_iter(
         rollout
             .hosts
@@ -126,12 +127,28 @@ async fn format_rollout(
         ["HOST", "STATE", "INDEX", "APPLIED", "TURN", "REASON"],
         &rows,
     );
-    let mut notes = list_notes(rollout, silent);
+
+    let mut notes = Vec::new();
+    if let Some(change) = &rollout.last_change {
+        let undone = change
+            .undoes
+            .map(|id| format!(" (undo of {id})"))
+            .unwrap_or_default();
+        notes.push(format!(
+            "last change: {}{undone}, {}",
+            change.id,
+            change.outcome.name()
+        ));
+    }
+    if let Some(time) = rollout.paused_at.and_then(explain::format_time) {
+        let unpause = format_unpause(&rollout.group);
+        notes.push(format!("paused since {time}; to continue: {unpause}"));
+    }
+
+    notes.extend(list_notes(rollout, silent));
     for host in rollout.hosts.iter().filter(|host| host.is_drained) {
-        let (name, command) = (
-            to_line(&host.name),
-            format_host_command("resume", &host.name),
-        );
+        let name = to_line(&host.name);
+        let command = format_host_command("resume", &host.name);
         notes.push(format!(
             "{name} is drained, and skipped; when it is ready: {command}"
         ));

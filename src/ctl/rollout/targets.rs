@@ -8,12 +8,17 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use super::blockers::awaits_retry;
-use super::explain::{describe, find_change, to_line};
+use super::explain::{describe, to_line};
+use super::hooks::{is_unfinished, list_unregistered};
+use super::suspects::find_change;
 use crate::agent::hook::{Subject, read_state};
 use crate::client::Client;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
-use crate::fleet::rollout::{Group, ListedHost, ListedRollout, Obstacle, Overview, Phase};
+use crate::fleet::rollout::{
+    ChangeProgress, Group, HookResult, HookStage, ListedHalt, ListedHost, ListedRollout, Obstacle,
+    Overview, Phase,
+};
 
 /// The keys when a wait began, and the confirmations since.
 pub(super) struct WaitTargets {
@@ -26,6 +31,12 @@ pub(super) struct WaitTargets {
     /// The index of the last change of tracked keys, for hosts with neither a confirmation nor a visible digest.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
+    /// The selected hooks as the coordinator rates them; none below cluster version 6.
+    pub(super) hooks: Vec<HookResult>,
+    /// Whether the member may not have heard of all hooks yet.
+    pub(super) lacks_reports: bool,
+    /// The silent hooks that the wait goes without.
+    left_out: Vec<HookResult>,
 }
 
 struct RolloutProbe {
@@ -48,6 +59,9 @@ impl WaitTargets {
             states: BTreeMap::new(),
             changes: BTreeMap::new(),
             probes: BTreeMap::new(),
+            hooks: Vec::new(),
+            lacks_reports: false,
+            left_out: Vec::new(),
         }
     }
 
@@ -108,6 +122,7 @@ impl WaitTargets {
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
             };
+
             for host in rollout
                 .hosts
                 .iter()
@@ -126,12 +141,70 @@ impl WaitTargets {
         }
     }
 
+    /// Takes the coordinator's rating of the hooks. Call it after [`WaitTargets::observe`].
+    pub(super) fn observe_hooks(&mut self, overview: &Overview, progress: ChangeProgress) {
+        self.hooks = progress.hooks;
+        self.lacks_reports = progress.lacks_reports;
+
+        let has_passed_in_rollout = overview.rollouts.iter().any(|rollout| {
+            rollout
+                .hosts
+                .iter()
+                .any(|host| !host.is_drained && self.has_passed(rollout, host))
+        });
+        let has_passed_elsewhere = list_unregistered(overview, &self.hooks)
+            .iter()
+            .any(|hook| hook.stage == HookStage::Applied);
+
+        // Go without silent hosts only once another host has shown that the keys work.
+        self.left_out.clear();
+        if (has_passed_in_rollout || has_passed_elsewhere) && !self.lacks_reports {
+            let silent = self
+                .hooks
+                .iter()
+                .filter(|hook| hook.stage == HookStage::Silent);
+            self.left_out.extend(silent.cloned());
+        }
+    }
+
+    /// Returns whether the wait goes without a host because it is silent. A halt counts although its host is silent.
+    pub(super) fn is_left_out(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
+        let has_halted = rollout
+            .halt
+            .as_ref()
+            .is_some_and(|halt| halt.host == host.name);
+        let is_silent = self
+            .left_out
+            .iter()
+            .any(|hook| hook.group == rollout.group && hook.host == host.name);
+        is_silent && !has_halted
+    }
+
+    /// Lists the hooks outside the rollouts that keep the wait from succeeding.
+    pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
+        let mut hooks = list_unregistered(overview, &self.hooks);
+        hooks.retain(|hook| {
+            let is_missed = hook.stage == HookStage::Silent && !self.left_out.contains(hook);
+            is_missed || is_unfinished(hook.stage)
+        });
+        hooks
+    }
+
     /// Returns whether the wait needs a host, which has not applied the target or is not healthy with it.
     pub(super) fn is_pending(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
-        let has_passed = self.has_applied(rollout, host)
+        !self.has_passed(rollout, host) && !host.is_drained && !self.is_left_out(rollout, host)
+    }
+
+    /// Returns whether a host has said that it cannot try the target, for example because its edited `verify` fails.
+    pub(super) fn is_unable(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
+        let cannot_begin = host.phase == Phase::Waiting && host.reason.is_some();
+        self.first.has_coordinator && cannot_begin && !self.is_unconfirmed(rollout, host)
+    }
+
+    fn has_passed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
+        self.has_applied(rollout, host)
             && host.service_fault.is_none()
-            && !has_halted_by_loss(rollout, host);
-        !has_passed && !host.is_drained
+            && !has_halted_by_loss(rollout, host)
     }
 
     /// Returns whether a pending host has tried the target, and the rollout continues without it.
@@ -208,6 +281,7 @@ impl WaitTargets {
                             || halt.index >= self.find_changed(rollout, host).unwrap_or(*index)
                     })
         };
+
         let hosts = || rollout.hosts.iter();
         let are_all_drained = hosts().all(|host| host.is_drained);
         !hosts().any(is_retrying)
@@ -222,7 +296,10 @@ impl WaitTargets {
         client: &Arc<Client>,
         rollout: &ListedRollout,
     ) -> Result<Option<String>, Exit> {
-        let mut hosts = rollout.hosts.iter().filter(|host| !host.is_drained);
+        let mut hosts = rollout
+            .hosts
+            .iter()
+            .filter(|host| !host.is_drained && !self.is_left_out(rollout, host));
         let suspicion = hosts.find_map(|host| Some((host, self.suspect_reversal(rollout, host)?)));
         let Some((host, cause)) = suspicion else {
             return Ok(None);
@@ -307,7 +384,9 @@ fn is_settled(host: &ListedHost) -> bool {
 /// Returns whether a host has halted the rollout by losing a service. The halt stays even if the service has come back.
 pub(super) fn has_halted_by_loss(rollout: &ListedRollout, host: &ListedHost) -> bool {
     rollout.halt.as_ref().is_some_and(|halt| {
-        halt.host == host.name && halt.step.as_deref() == Some("observation") && !halt.is_of_file
+        halt.host == host.name
+            && halt.step.as_deref() == Some(ListedHalt::OBSERVATION)
+            && !halt.is_of_file
     })
 }
 

@@ -1,4 +1,4 @@
-//! The wait of `rollout wait`, `apply --wait` and `undo --wait`.
+//! The wait for the keys as they are: that of `rollout wait`, and of an `apply` or `undo` that has no outcome to follow.
 
 use std::time::Duration;
 
@@ -6,20 +6,24 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::deadline::WaitDeadline;
 use super::explain::{RESPONSE_TIMEOUT, describe, to_line};
+use super::hooks::find_rollout;
 use super::outcome::{WaitOutcome, WaitReport};
-use super::progress::WaitProgress;
+use super::progress::{WaitProgress, list_steps};
 use super::selection::RolloutSelection;
 use super::targets::WaitTargets;
 use crate::agent::hook::{Api, Subject, find_if_empty, has_keys};
+use crate::client::RecordError;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, Output};
-use crate::fleet::rollout::{Group, ListedRollout, Overview, Phase, RolloutQuery};
+use crate::fleet::rollout::{
+    ChangeProgress, Group, HookStage, ListedRollout, Overview, Phase, ProgressQuery, RolloutQuery,
+};
 use crate::host::stderr;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time that hosts get for their confirmations, however short the timeout is.
-const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
+pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
 /// The longest wait for the confirmation of a failed host. Its hook file may be corrected, or it may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
@@ -27,11 +31,14 @@ const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 /// The time that a host which is set aside gets for beginning another attempt. The listing does not show that it may.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
+/// The same for a hook that cannot try the keys. It may be restarting, or reconnecting to the cluster.
+const RESTART_GRACE: Duration = Duration::from_secs(20);
+
 /// The rollouts that a command waits for.
 pub(crate) struct AwaitedRollouts {
-    selection: RolloutSelection,
+    pub(super) selection: RolloutSelection,
     /// Whether the cluster takes queries, as from version 5 on.
-    has_rule: bool,
+    pub(super) has_rule: bool,
 }
 
 /// Finds the rollouts with a key at, above or below one of the prefixes.
@@ -43,10 +50,10 @@ pub(crate) async fn find_overlapping(
     session: &Session,
     api: Api,
     prefixes: &[String],
+    has_rule: bool,
 ) -> Result<AwaitedRollouts, Exit> {
     let prefixes = prefixes.to_vec();
     let selection = RolloutSelection::Overlapping { api, prefixes };
-    let has_rule = session.client.fetch_rollouts().await?.has_rule;
     let awaited = AwaitedRollouts {
         selection,
         has_rule,
@@ -72,7 +79,7 @@ pub(super) async fn run(
         has_rule,
     };
     awaited
-        .follow(session, overview, limit, false)
+        .follow(session, overview, WaitDeadline::new(limit), false)
         .await?
         .print(session.output)
 }
@@ -141,21 +148,21 @@ impl AwaitedRollouts {
     pub(crate) async fn wait(
         &self,
         session: &Session,
-        limit: Option<Duration>,
+        deadline: WaitDeadline,
     ) -> Result<WaitReport, Exit> {
-        let overview = self.selection.filter(self.fetch(session, &[]).await?)?;
+        let overview = deadline.retry(session, || self.fetch(session, &[])).await?;
+        let overview = self.selection.filter(overview)?;
         let has_host_list = session.output != Output::Json;
-        Box::pin(self.follow(session, overview, limit, has_host_list)).await
+        Box::pin(self.follow(session, overview, deadline, has_host_list)).await
     }
 
     async fn follow(
         &self,
         session: &Session,
         mut overview: Overview,
-        limit: Option<Duration>,
+        mut deadline: WaitDeadline,
         has_host_list: bool,
     ) -> Result<WaitReport, Exit> {
-        let mut deadline = WaitDeadline::new(limit);
         let prefixes = self.selection.list_prefixes().into_iter();
         let mut prefixes = Vec::from_iter(prefixes.map(|(_, prefix)| prefix));
         prefixes.dedup();
@@ -204,28 +211,40 @@ impl AwaitedRollouts {
             let probed = targets.list_unprobed(overview);
             let request = async {
                 targets.read(&session.client, overview).await?;
-                self.fetch(session, &probed).await
+                let latest = self.fetch(session, &probed).await?;
+                let hooks = self.fetch_hooks(session, overview).await?;
+                Ok((latest, hooks))
             };
             let polled = timeout(deadline.remaining().max(RESPONSE_TIMEOUT), request).await;
 
             match polled.unwrap_or_else(|_| Err(Exit::refused("no response"))) {
-                Ok(latest) => {
+                Ok((latest, hooks)) => {
                     *overview = self.selection.filter(latest)?;
                     targets.observe(overview, &probed);
-
-                    let update = progress.update(targets, overview);
-                    // With JSON, scripts parse all of stderr as the error.
-                    if session.output != Output::Json {
-                        update.lines.iter().for_each(stderr::line);
+                    targets.observe_hooks(overview, hooks);
+                    if overview.rollouts.is_empty()
+                        && targets.hooks.is_empty()
+                        && !targets.lacks_reports
+                    {
+                        return Err(Exit::refused("no state hook watches the keys any more"));
                     }
-                    if update.has_advanced {
+
+                    if progress.print(session, overview, list_steps(targets, overview)) {
                         deadline.note_progress();
                     }
 
-                    let is_overdue = deadline.check(session, overview).await;
-                    let may_retry = !is_overdue && last_undecided.elapsed() < RETRY_GRACE;
+                    let is_overdue = deadline.check(session, overview, &targets.hooks).await;
+                    let may_retry =
+                        !is_overdue && last_undecided.elapsed() < choose_grace(targets, overview);
+                    let may_miss_hook =
+                        targets.lacks_reports && self.selection.has_all_hooks(overview);
                     match judge(targets, overview, start.elapsed(), is_overdue) {
-                        Some(WaitOutcome::FaultyHosts) if may_retry => {}
+                        Some(WaitOutcome::FaultyHosts | WaitOutcome::FailedHooks) if may_retry => {}
+                        Some(WaitOutcome::Applied) if may_miss_hook && is_overdue => {
+                            let remark = "the member has not yet heard from all hosts".to_owned();
+                            return Ok((WaitOutcome::TimedOut, Some(remark)));
+                        }
+                        Some(WaitOutcome::Applied) if may_miss_hook => {}
                         Some(outcome) => return Ok((outcome, None)),
                         None => last_undecided = Instant::now(),
                     }
@@ -234,7 +253,7 @@ impl AwaitedRollouts {
                     let remark = format!("the last request failed: {}", exit.reason());
                     return Ok((WaitOutcome::TimedOut, Some(remark)));
                 }
-                Err(_) => {}
+                Err(_) => session.client.prefer_next(),
             }
 
             sleep(choose_pause(
@@ -246,25 +265,93 @@ impl AwaitedRollouts {
         }
     }
 
-    async fn fetch(&self, session: &Session, probed: &[Group]) -> Result<Overview, Exit> {
+    /// Fetches the coordinator's rating of the selected hooks. It is empty below cluster version 6.
+    async fn fetch_hooks(
+        &self,
+        session: &Session,
+        overview: &Overview,
+    ) -> Result<ChangeProgress, RecordError> {
+        let has_all_hooks = self.selection.has_all_hooks(overview);
+        let mut selected = ChangeProgress::default();
+        if !overview.has_coordinator {
+            return Ok(selected);
+        }
+
+        for api in [Api::V2, Api::V3] {
+            let mut named = self.selection.list_prefixes();
+            named.retain(|(keyspace, _)| *keyspace == api);
+            let has_rollout = overview
+                .rollouts
+                .iter()
+                .any(|rollout| rollout.group.api == api);
+            if named.is_empty() || !(has_rollout || has_all_hooks) {
+                continue;
+            }
+
+            let query = ProgressQuery {
+                change: None,
+                api,
+                prefixes: named.into_iter().map(|(_, prefix)| prefix).collect(),
+            };
+            let progress = session.client.fetch_progress(&query).await?;
+            selected.lacks_reports |= progress.lacks_reports;
+            selected.hooks.extend(progress.hooks);
+        }
+
+        selected
+            .hooks
+            .retain(|hook| has_all_hooks || find_rollout(overview, &hook.group).is_some());
+        Ok(selected)
+    }
+
+    /// Fetches the rollouts, and asks the hosts of the probed ones to confirm their files.
+    pub(super) async fn fetch(
+        &self,
+        session: &Session,
+        probed: &[Group],
+    ) -> Result<Overview, RecordError> {
         if !self.has_rule {
-            return Ok(session.client.fetch_rollouts().await?);
+            return session.client.fetch_rollouts().await;
         }
         let query = RolloutQuery {
             prefixes: self.selection.list_prefixes(),
             probe: probed.to_vec(),
         };
-        Ok(session.client.query_rollouts(&query).await?)
+        session.client.query_rollouts(&query).await
     }
 }
 
 /// Returns the pause before the next poll. A poll costs in proportion to the hosts, so a long queue is polled less often.
-fn choose_pause(overview: &Overview, elapsed: Duration, remaining: Duration) -> Duration {
+pub(super) fn choose_pause(
+    overview: &Overview,
+    elapsed: Duration,
+    remaining: Duration,
+) -> Duration {
     let hosts = overview.rollouts.iter().flat_map(|one| &one.hosts);
     let waiting = hosts.filter(|host| host.phase == Phase::Waiting);
     let pause: Duration = waiting.take(40).map(|_| POLL_INTERVAL / 5).sum();
     let longest = elapsed.min(remaining);
     pause.min(longest).max(POLL_INTERVAL)
+}
+
+/// Returns the time for which the faults of hosts must last before they end a wait.
+fn choose_grace(targets: &WaitTargets, overview: &Overview) -> Duration {
+    let has_unable_host = overview.rollouts.iter().any(|rollout| {
+        rollout
+            .hosts
+            .iter()
+            .any(|host| targets.is_unable(rollout, host))
+    });
+    let has_unable_hook = targets
+        .hooks
+        .iter()
+        .any(|hook| hook.stage == HookStage::Unable);
+
+    if has_unable_host || has_unable_hook {
+        RESTART_GRACE
+    } else {
+        RETRY_GRACE
+    }
 }
 
 /// Returns the outcome of a wait, once it has one.
@@ -299,10 +386,20 @@ fn judge(
     }
 
     let pending = || hosts().filter(|(rollout, host)| targets.is_pending(rollout, host));
-    if pending().next().is_none() {
+    let hooks = targets.list_unfinished_hooks(overview);
+    let have_all_stopped = hooks.iter().all(|hook| hook.stage.is_failure())
+        && pending().all(|(rollout, host)| {
+            targets.is_left_behind(rollout, host) || targets.is_unable(rollout, host)
+        });
+
+    if hooks.is_empty() && pending().next().is_none() {
         Some(WaitOutcome::Applied)
-    } else if pending().all(|(rollout, host)| targets.is_left_behind(rollout, host)) {
+    } else if hooks.is_empty()
+        && pending().all(|(rollout, host)| targets.is_left_behind(rollout, host))
+    {
         Some(WaitOutcome::FaultyHosts)
+    } else if have_all_stopped {
+        Some(WaitOutcome::FailedHooks)
     } else if is_over {
         Some(WaitOutcome::TimedOut)
     } else {

@@ -1,0 +1,89 @@
+//! The wait of `apply` below cluster version 6, where the client itself undoes a change that halts a rollout.
+
+use super::wait::{ChangeWait, NO_CHANGE, Verb, add_note};
+use crate::ctl::Exit;
+use crate::ctl::rollout::{AwaitedRollouts, WaitDeadline, WaitOutcome};
+use crate::fleet::history::{PlannedChange, UndoRequest};
+
+/// Waits for the rollouts and, with `--undo-on-failure`, undoes the change after a halt at its keys.
+pub(super) async fn run(
+    wait: &mut ChangeWait<'_>,
+    rollouts: &AwaitedRollouts,
+    plan: &PlannedChange,
+) -> Result<(), Exit> {
+    let waited = wait
+        .wait_for_keys(rollouts, WaitDeadline::new(wait.limit))
+        .await?;
+    let Err(exit) = waited.to_result() else {
+        return Ok(());
+    };
+    let Some(id) = wait.change.id else {
+        return Err(add_note(exit, NO_CHANGE));
+    };
+
+    // Check the changed keys, because the file may also have keys of a rollout that was halted before.
+    let wants_undo = wait.verb
+        == Verb::Apply {
+            undo_on_failure: true,
+        };
+    let changed = Vec::from_iter(plan.keys.iter().map(|diff| diff.key.to_text().into_owned()));
+    if wants_undo && waited.is_halted_at(&changed) {
+        return Err(match undo_halted(wait, rollouts, id).await {
+            Ok(()) => Exit::incomplete(format!(
+                "change {id} has failed\n{}\nchange {id} was undone, which has ended the halt",
+                waited.causes.join("\n")
+            )),
+            Err(note) => add_note(exit, &note),
+        });
+    }
+
+    let reason = match waited.outcome {
+        _ if !wants_undo => "",
+        WaitOutcome::Halted { is_proven: false } => {
+            ", since the failed host has not proven its name"
+        }
+        WaitOutcome::Halted { is_proven: true } => ", since the halt is about other keys",
+        WaitOutcome::FaultyHosts => ", since it is not blamed",
+        WaitOutcome::Applied
+        | WaitOutcome::FailedHooks
+        | WaitOutcome::Superseded
+        | WaitOutcome::TimedOut => ", since no rollout is halted",
+    };
+    let note =
+        format!("change {id} was not undone{reason}; to take it back, run etcdctl undo {id}");
+    Err(add_note(exit, &note))
+}
+
+/// Undoes a change, and waits for the hosts. The error is a sentence.
+async fn undo_halted(
+    wait: &mut ChangeWait<'_>,
+    rollouts: &AwaitedRollouts,
+    id: u64,
+) -> Result<(), String> {
+    let request = UndoRequest {
+        id,
+        // If this empties a prefix, the other hosts still run with it empty.
+        force: true,
+        message: "the rollout halted".to_owned(),
+    };
+    let change = wait
+        .session
+        .client
+        .undo_change(&request)
+        .await
+        .map_err(Exit::from);
+    let change =
+        change.map_err(|exit| format!("the undo of change {id} failed: {}", exit.reason()))?;
+
+    let settle = async {
+        wait.report.add_change("undo", &change, Some(id))?;
+        let waited = rollouts
+            .wait(wait.session, WaitDeadline::new(wait.limit))
+            .await?;
+        wait.report
+            .add("undoWait", &waited.format_hosts(), waited.to_json())?;
+        waited.to_result()
+    };
+    let settled = settle.await;
+    settled.map_err(|exit| format!("change {id} was undone, but after that: {}", exit.reason()))
+}

@@ -1,0 +1,290 @@
+//! The `--wait` of `apply` and `undo`. From cluster version 6 on, the coordinator decides and undoes, and the client only follows.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::report::ChangeReport;
+use crate::api::Api;
+use crate::ctl::rollout::explain::{describe, to_line};
+use crate::ctl::rollout::{
+    AwaitedHooks, AwaitedRollouts, FollowedChange, WaitDeadline, WaitReport, find_overlapping,
+    print_progress,
+};
+use crate::ctl::session::Session;
+use crate::ctl::{Exit, Output};
+use crate::fleet::history::AppliedChange;
+use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::{
+    AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, KeyScope,
+};
+
+pub(super) const NO_CHANGE: &str =
+    "this run changed no key; etcdctl history lists the earlier changes";
+
+/// The subject of a wait.
+pub(super) enum Awaited {
+    Hooks(AwaitedHooks),
+    /// Below cluster version 6, the cluster knows only the hooks with `rollout`.
+    Rollouts(AwaitedRollouts),
+}
+
+/// The command that waits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verb {
+    Apply { undo_on_failure: bool },
+    Undo,
+}
+
+/// The wait of a command that has written its change.
+pub(super) struct ChangeWait<'a> {
+    pub(super) session: &'a Session,
+    pub(super) verb: Verb,
+    pub(super) change: &'a AppliedChange,
+    pub(super) limit: Option<Duration>,
+    pub(super) report: &'a mut ChangeReport,
+}
+
+impl Awaited {
+    /// Finds the hooks of some prefixes, before anything is written. Fails if there is none.
+    pub(super) async fn find(
+        session: &Session,
+        api: Api,
+        prefixes: &[String],
+    ) -> Result<Self, Exit> {
+        let search = async {
+            let overview = session.client.fetch_rollouts().await?;
+            if overview.has_coordinator {
+                AwaitedHooks::find(session, api, prefixes)
+                    .await
+                    .map(Self::Hooks)
+            } else {
+                find_overlapping(session, api, prefixes, overview.has_rule)
+                    .await
+                    .map(Self::Rollouts)
+            }
+        };
+
+        let note = "nothing was changed, since --wait found no rollout or hook to follow";
+        Box::pin(search).await.map_err(|exit| add_note(exit, note))
+    }
+}
+
+impl ChangeWait<'_> {
+    /// Follows the change to its outcome. Without one, waits until the hooks have the keys as they are.
+    pub(super) async fn follow(&mut self, hooks: &AwaitedHooks) -> Result<(), Exit> {
+        let mut deadline = WaitDeadline::new(self.limit);
+        let followed = self.find_decisive_change(hooks, &mut deadline).await;
+
+        let Some(followed) = followed.map_err(|exit| self.explain_error(exit))? else {
+            let note = match self.change.id {
+                Some(id) => {
+                    format!("change {id} was not undone, because the failure is about other keys")
+                }
+                None => NO_CHANGE.to_owned(),
+            };
+            let waited = self.wait_for_keys(&hooks.rollouts, deadline).await?;
+            return waited.to_result().map_err(|exit| add_note(exit, &note));
+        };
+
+        let Err(exit) = self.report_outcome("wait", &followed, &deadline).await else {
+            return Ok(());
+        };
+        let note = if followed.is_undone_by_cluster() {
+            self.describe_undo(hooks, &followed).await
+        } else if followed.is_standing() {
+            self.describe_standing(&followed)
+        } else {
+            return Err(exit);
+        };
+        Err(add_note(exit, &note))
+    }
+
+    /// Waits until the hosts have the keys as they are, and reports their states.
+    pub(super) async fn wait_for_keys(
+        &mut self,
+        rollouts: &AwaitedRollouts,
+        deadline: WaitDeadline,
+    ) -> Result<WaitReport, Exit> {
+        let waited = rollouts.wait(self.session, deadline).await;
+        let waited = waited.map_err(|exit| self.explain_error(exit))?;
+
+        self.report
+            .add("wait", &waited.format_hosts(), waited.to_json())?;
+        Ok(waited)
+    }
+
+    /// Follows the command's own change or else the earlier ones, and returns the change that decides the exit status.
+    async fn find_decisive_change(
+        &mut self,
+        hooks: &AwaitedHooks,
+        deadline: &mut WaitDeadline,
+    ) -> Result<Option<FollowedChange>, Exit> {
+        if let Some(id) = self.change.id {
+            let followed = hooks.follow(self.session, id, deadline).await?;
+            self.report_gaps(&followed.progress)?;
+
+            if followed.progress.outcome.is_some() {
+                return Ok(Some(followed));
+            }
+        }
+        hooks.adopt_earlier_changes(self.session, deadline).await
+    }
+
+    /// Warns of the hooks and the changed prefixes about which the exit status says nothing.
+    fn report_gaps(&mut self, progress: &ChangeProgress) -> Result<(), Exit> {
+        let mut warnings = Vec::new();
+        let mut unwatched = progress.unwatched.clone();
+
+        for HookResult {
+            host, group, stage, ..
+        } in &progress.hooks
+        {
+            if *stage != HookStage::Unchecked {
+                continue;
+            }
+            let show = format_host_command("show", host);
+            warnings.push(format!(
+                "{}: the change was not checked on {host}; see {show}",
+                describe(group)
+            ));
+
+            let scope = KeyScope {
+                api: group.api,
+                keys: vec![group.key.clone()],
+                recursive: true,
+            };
+            unwatched.retain(|prefix| !scope.overlaps(group.api, prefix));
+        }
+        for prefix in &unwatched {
+            warnings.push(format!(
+                "no state hook watches the changed keys of {prefix}"
+            ));
+        }
+
+        for warning in warnings {
+            print_progress(
+                self.session,
+                &to_line(&format!("etcdctl: warning: {warning}")),
+            );
+        }
+        self.report.add("unwatched", "", json!(unwatched))
+    }
+
+    /// Reports the states of a change's hooks, and fails with the explanation unless it has succeeded.
+    async fn report_outcome(
+        &mut self,
+        field: &str,
+        followed: &FollowedChange,
+        deadline: &WaitDeadline,
+    ) -> Result<(), Exit> {
+        let mut json = json!(null);
+        if self.session.output == Output::Json {
+            json = followed.to_json(self.session).await;
+        }
+        self.report.add(field, &followed.format_hosts(), json)?;
+
+        if followed.has_succeeded() {
+            return Ok(());
+        }
+        Err(Exit::incomplete(
+            followed.explain(self.session, deadline).await,
+        ))
+    }
+
+    /// Follows the automatic undo of a change, and returns a sentence about its result.
+    async fn describe_undo(&mut self, hooks: &AwaitedHooks, failed: &FollowedChange) -> String {
+        let undone = format!("change {} was undone", failed.id);
+        let Some(undo) = failed.progress.undone_by else {
+            return format!("{undone}; etcdctl history shows whether the hosts have followed");
+        };
+
+        match self.follow_undo(hooks, failed.id, undo).await {
+            Ok(()) if failed.has_caused_halt() => format!("{undone}, which has ended the halt"),
+            Ok(()) => undone,
+            Err(exit) => format!("{undone}, but after that: {}", exit.reason()),
+        }
+    }
+
+    async fn follow_undo(
+        &mut self,
+        hooks: &AwaitedHooks,
+        failed: u64,
+        undo: u64,
+    ) -> Result<(), Exit> {
+        let counts = count_keys(self.session, undo).await?;
+        self.report.add_change("undo", &counts, Some(failed))?;
+
+        let mut deadline = WaitDeadline::new(self.limit);
+        let followed = hooks.follow(self.session, undo, &mut deadline).await?;
+        self.report_outcome("undoWait", &followed, &deadline).await
+    }
+
+    /// Returns a sentence about a change that has not succeeded, and whose values are still in the keys.
+    fn describe_standing(&self, followed: &FollowedChange) -> String {
+        let id = followed.id;
+        let is_own = self.change.id == Some(id);
+        let wants_undo = self.verb
+            == Verb::Apply {
+                undo_on_failure: true,
+            };
+
+        if is_own && self.verb == Verb::Undo {
+            return format!("the keys stay as change {id} has restored them");
+        }
+
+        let state = match &followed.progress.outcome {
+            Some(ChangeOutcome::Failed {
+                undo: AutomaticUndo::Declined { reason },
+                ..
+            }) => &format!("was not undone, because {reason}"),
+            Some(ChangeOutcome::Failed { .. }) if wants_undo => {
+                "was not undone, because it was made without --undo-on-failure"
+            }
+            Some(ChangeOutcome::Failed { .. }) => "was not undone",
+            Some(_) | None if is_own && wants_undo => {
+                "is still in progress, and --undo-on-failure stays in effect"
+            }
+            Some(_) | None => "is still in progress",
+        };
+        format!("change {id} {state}; to take it back, run etcdctl undo {id}")
+    }
+
+    /// Adds what was written to an error of the wait itself.
+    fn explain_error(&self, exit: Exit) -> Exit {
+        let done = match self.verb {
+            Verb::Apply { .. } => "the keys are applied",
+            Verb::Undo => "the change is undone",
+        };
+        add_note(
+            exit,
+            &format!("{done}, and only the wait has failed; see etcdctl rollout status"),
+        )
+    }
+}
+
+/// Appends a line to an error.
+pub(super) fn add_note(mut exit: Exit, note: &str) -> Exit {
+    exit.message += &format!("\n{note}");
+    exit
+}
+
+/// Counts the keys that a recorded change has added, changed and removed.
+async fn count_keys(session: &Session, id: u64) -> Result<AppliedChange, Exit> {
+    // Only the values tell the three kinds apart. They are not printed.
+    let entry = session.client.fetch_secret_change(id).await?;
+    let mut counts = AppliedChange {
+        id: Some(id),
+        index: entry.index,
+        ..AppliedChange::default()
+    };
+
+    for diff in &entry.keys {
+        match (&diff.before, &diff.after) {
+            (None, Some(_)) => counts.added += 1,
+            (Some(_), None) => counts.removed += 1,
+            (Some(_), Some(_)) | (None, None) => counts.changed += 1,
+        }
+    }
+    Ok(counts)
+}

@@ -1,0 +1,238 @@
+//! Follows a change until the coordinator has decided its outcome, from cluster version 6 on.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::deadline::WaitDeadline;
+use super::explain::{RESPONSE_TIMEOUT, describe, to_line};
+use super::followed::FollowedChange;
+use super::progress::{WaitProgress, print_progress};
+use super::selection::RolloutSelection;
+use super::wait::{AwaitedRollouts, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
+use crate::api::Api;
+use crate::client::{Fault, RecordError};
+use crate::ctl::Exit;
+use crate::ctl::session::Session;
+use crate::fleet::rollout::{
+    ChangeOutcome, ChangeProgress, Group, HookStage, ProgressQuery, Supersession,
+};
+
+/// The longest wait for a leader, or for the first reports at a member that has just started, before anything is written.
+const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
+
+/// The state hooks that watch some prefixes.
+pub(crate) struct AwaitedHooks {
+    pub(crate) rollouts: AwaitedRollouts,
+    query: ProgressQuery,
+    /// The rollouts among the hooks.
+    groups: Vec<Group>,
+    /// The changes that were in progress before the command wrote. A later query could miss one that has just been undone.
+    earlier_changes: Vec<u64>,
+}
+
+impl AwaitedHooks {
+    /// Finds the hooks with a key at, above or below one of the prefixes.
+    ///
+    /// # Errors
+    ///
+    /// There is none, or the cluster does not list them.
+    pub(crate) async fn find(
+        session: &Session,
+        api: Api,
+        prefixes: &[String],
+    ) -> Result<Self, Exit> {
+        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
+        let query = ProgressQuery {
+            change: None,
+            api,
+            prefixes: prefixes.to_vec(),
+        };
+
+        let progress = loop {
+            let progress = deadline
+                .retry(session, || session.client.fetch_progress(&query))
+                .await?;
+            if progress
+                .hooks
+                .iter()
+                .any(|hook| hook.stage != HookStage::Unchecked)
+            {
+                break progress;
+            }
+            if !progress.lacks_reports || deadline.remaining().is_zero() {
+                return Err(refuse_unwatched(session, query, &progress).await);
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+
+        let rollouts = AwaitedRollouts {
+            selection: RolloutSelection::Overlapping {
+                api,
+                prefixes: prefixes.to_vec(),
+            },
+            has_rule: true,
+        };
+        let overview = deadline
+            .retry(session, || rollouts.fetch(session, &[]))
+            .await?;
+        let selected = rollouts.selection.filter(overview)?.rollouts;
+
+        Ok(Self {
+            rollouts,
+            query,
+            groups: selected.into_iter().map(|rollout| rollout.group).collect(),
+            earlier_changes: progress.in_progress,
+        })
+    }
+
+    /// Follows a change or, if the hooks apply later values in its place, the change that has those.
+    pub(crate) async fn follow(
+        &self,
+        session: &Session,
+        id: u64,
+        deadline: &mut WaitDeadline,
+    ) -> Result<FollowedChange, Exit> {
+        // A probe only spares the hooks their debounce, so its failure does not matter.
+        let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
+
+        let mut followed = self.poll(session, id, deadline).await?;
+        while let Some(ChangeOutcome::Superseded {
+            by,
+            result: Supersession::LaterApplied,
+        }) = followed.progress.outcome
+        {
+            let line = format!(
+                "following change {by}, which has replaced values of change {}",
+                followed.id
+            );
+            print_progress(session, &line);
+
+            let unwatched = followed.progress.unwatched;
+            followed = self.poll(session, by, deadline).await?;
+            followed.progress.unwatched = unwatched;
+        }
+        Ok(followed)
+    }
+
+    /// Follows the changes that were in progress before the command, and returns the first that does not succeed.
+    pub(crate) async fn adopt_earlier_changes(
+        &self,
+        session: &Session,
+        deadline: &mut WaitDeadline,
+    ) -> Result<Option<FollowedChange>, Exit> {
+        for &id in &self.earlier_changes {
+            print_progress(
+                session,
+                &format!("following change {id}, which is still in progress"),
+            );
+            let followed = self.follow(session, id, deadline).await?;
+
+            match &followed.progress.outcome {
+                None | Some(ChangeOutcome::Succeeded) => {}
+                // Its values were gone before this command began, so only their replacement counts.
+                Some(ChangeOutcome::Superseded { by, .. }) if self.earlier_changes.contains(by) => {
+                }
+                Some(_) => return Ok(Some(followed)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Prints the steps of one change until it has ended or the time is over.
+    async fn poll(
+        &self,
+        session: &Session,
+        id: u64,
+        deadline: &mut WaitDeadline,
+    ) -> Result<FollowedChange, Exit> {
+        let start = Instant::now();
+        let mut steps = WaitProgress::default();
+        let mut followed = FollowedChange::new(id);
+        let query = ProgressQuery {
+            change: Some(id),
+            ..self.query.clone()
+        };
+
+        // Read the rollouts last, so that they have the halt behind a failure.
+        let read = || async {
+            let progress = session.client.fetch_progress(&query).await?;
+            Ok::<_, RecordError>((progress, self.rollouts.fetch(session, &[]).await?))
+        };
+
+        loop {
+            let previous = followed.progress.hooks.clone();
+            match deadline.retry(session, read).await {
+                Ok((progress, overview)) => {
+                    followed.progress = progress;
+                    followed.overview = self.rollouts.selection.filter(overview)?;
+                }
+                Err(error) if error.fault() == Fault::Refused => return Err(error.into()),
+                Err(error) => {
+                    followed.last_error = Some(error.to_string());
+                    return Ok(followed);
+                }
+            }
+
+            if steps.print(
+                session,
+                &followed.overview,
+                followed.list_live_steps(&previous),
+            ) {
+                deadline.note_progress();
+            }
+            if followed.has_ended() {
+                return Ok(followed);
+            }
+
+            let is_overdue = deadline
+                .check(session, &followed.overview, &followed.progress.hooks)
+                .await;
+            let is_early = start.elapsed() < CONFIRMATION_MIN && followed.awaits_confirmation();
+            if is_overdue && !is_early {
+                return Ok(followed);
+            }
+
+            sleep(choose_pause(
+                &followed.overview,
+                start.elapsed(),
+                deadline.remaining(),
+            ))
+            .await;
+        }
+    }
+}
+
+/// Returns the error for prefixes that no state hook watches, with the likely cause.
+async fn refuse_unwatched(
+    session: &Session,
+    mut query: ProgressQuery,
+    progress: &ChangeProgress,
+) -> Exit {
+    let mut text = format!("no state hook watches {}", query.prefixes.join(" or "));
+
+    query.api = match query.api {
+        Api::V2 => Api::V3,
+        Api::V3 => Api::V2,
+    };
+    let elsewhere = session
+        .client
+        .fetch_progress(&query)
+        .await
+        .unwrap_or_default();
+
+    if let Some(hook) = progress.hooks.first() {
+        text += &format!(
+            ", as far as the cluster knows; {} must be upgraded to report the progress of {}",
+            hook.host,
+            describe(&hook.group)
+        );
+    } else if let Some(hook) = elsewhere.hooks.first() {
+        text += &format!(
+            "; {} follows the other keyspace, {}",
+            describe(&hook.group),
+            query.api.name()
+        );
+    }
+    Exit::refused(to_line(&format!("{text}: see etcdctl host list")))
+}

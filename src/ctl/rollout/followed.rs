@@ -1,0 +1,418 @@
+//! The state of a change that a command has followed, as text and as JSON.
+
+use serde_json::{Value, json};
+
+use super::deadline::WaitDeadline;
+use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
+use super::faults::describe_lost_instances;
+use super::hooks::{
+    DETAILED_FAILURES_MAX, HookLine, detail_hook, find_participant, find_rollout, is_unfinished,
+    list_hosts_at, name_stage, summarize_hook,
+};
+use super::status::list_notes;
+use super::suspects::{describe_suspects, read_change};
+use crate::ctl::session::Session;
+use crate::fleet::rollout::{
+    AutomaticUndo, ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ListedHalt,
+    ListedRollout, Overview, Phase, Supersession, Suspect,
+};
+
+/// A change, with its hooks and the rollouts of the command's prefixes at the last poll.
+pub(crate) struct FollowedChange {
+    pub(crate) id: u64,
+    pub(crate) progress: ChangeProgress,
+    pub(super) overview: Overview,
+    /// The error of the last request, if the time ran out without a response.
+    pub(super) last_error: Option<String>,
+}
+
+impl FollowedChange {
+    pub(super) fn new(id: u64) -> Self {
+        Self {
+            id,
+            progress: ChangeProgress {
+                outcome: Some(ChangeOutcome::InProgress),
+                ..ChangeProgress::default()
+            },
+            overview: Overview::default(),
+            last_error: None,
+        }
+    }
+
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.progress.outcome == Some(ChangeOutcome::Succeeded)
+    }
+
+    pub(crate) fn is_undone_by_cluster(&self) -> bool {
+        matches!(
+            self.progress.outcome,
+            Some(ChangeOutcome::Failed {
+                undo: AutomaticUndo::Done,
+                ..
+            })
+        )
+    }
+
+    /// Returns whether one of its failures has halted a rollout, even if that halt has ended.
+    pub(crate) fn has_caused_halt(&self) -> bool {
+        self.progress
+            .hooks
+            .iter()
+            .any(|hook| self.find_halt(hook).is_some())
+    }
+
+    /// Returns whether the outcome is final, the rollbacks are over, and an automatic undo has its ID.
+    pub(super) fn has_ended(&self) -> bool {
+        match self.progress.outcome {
+            None | Some(ChangeOutcome::Succeeded) => true,
+            Some(ChangeOutcome::InProgress) => false,
+            Some(ChangeOutcome::Failed { .. } | ChangeOutcome::Superseded { .. }) => {
+                let awaits_undo = self.is_undone_by_cluster() && self.progress.undone_by.is_none();
+                !awaits_undo && !self.progress.is_rolling_back
+            }
+        }
+    }
+
+    /// Returns whether the leader or a host has yet to take note of the change.
+    pub(super) fn awaits_confirmation(&self) -> bool {
+        let is_unconfirmed = |rollout: &ListedRollout| {
+            rollout
+                .hosts
+                .iter()
+                .any(|host| !host.is_drained && host.confirmed < rollout.probe)
+        };
+        self.progress.hooks.is_empty() || self.overview.rollouts.iter().any(is_unconfirmed)
+    }
+
+    /// Lists the state of each hook that the change covers.
+    fn list_steps(&self) -> Vec<HookLine<'_>> {
+        self.progress
+            .hooks
+            .iter()
+            .map(|hook| self.to_step(hook))
+            .collect()
+    }
+
+    /// Lists the steps for the progress lines, given the hooks of the previous poll.
+    pub(super) fn list_live_steps(&self, previous: &[HookResult]) -> Vec<HookLine<'_>> {
+        let mut steps = self.list_steps();
+        if !self.is_in_progress() {
+            return steps;
+        }
+
+        // A change that repairs a host finds the failure and the halt of an earlier change, which are not its own steps.
+        for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
+            let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
+            if is_new_failure || step.state == name_stage(HookStage::Halted) {
+                step.state = name_stage(HookStage::Waiting);
+                step.detail = None;
+            }
+        }
+        steps
+    }
+
+    /// Formats a line for each host of each rollout, and then for each other hook.
+    pub(crate) fn format_hosts(&self) -> String {
+        let mut lines = self.list_steps();
+
+        for rollout in &self.overview.rollouts {
+            if self.covers(&rollout.group) {
+                continue;
+            }
+            lines.extend(rollout.hosts.iter().map(|host| HookLine {
+                group: &rollout.group,
+                host: &host.name,
+                state: if host.is_drained {
+                    name_stage(HookStage::Drained)
+                } else {
+                    name_phase(rollout, host)
+                },
+                detail: host.reason.as_deref(),
+                is_left_out: true,
+            }));
+        }
+
+        lines.sort_by_key(|line| {
+            let lacks_rollout = find_rollout(&self.overview, line.group).is_none();
+            (lacks_rollout, line.group, line.host)
+        });
+        lines
+            .iter()
+            .map(|line| line.format(&self.overview))
+            .collect()
+    }
+
+    pub(crate) async fn to_json(&self, session: &Session) -> Value {
+        let hooks = &self.progress.hooks;
+        let mut rollouts = self.overview.rollouts.clone();
+
+        // Scripts read the cause of a failure from `halt`, which an automatic undo ends at once.
+        if self.is_undone_by_cluster() {
+            for rollout in &mut rollouts {
+                let mut own_hooks = hooks.iter().filter(|hook| hook.group == rollout.group);
+                if let Some(halt) = own_hooks.find_map(|hook| self.find_halt(hook)) {
+                    rollout.halt = Some(halt.clone());
+                }
+            }
+        }
+        if session.hides_values() {
+            explain::hide_output(&mut rollouts);
+        }
+
+        let silent = if self.has_succeeded() {
+            None
+        } else {
+            SilentHosts::read(session, &rollouts).await.names
+        };
+        json!({
+            "rollouts": rollouts,
+            "silent": silent,
+            "complete": self.has_succeeded(),
+            "pending": list_hosts_at(hooks, is_unfinished),
+            "drained": list_hosts_at(hooks, |stage| stage == HookStage::Drained),
+            "leftOut": list_hosts_at(hooks, HookStage::is_left_out),
+            "hooks": hooks,
+            "change": self.id,
+            "outcome": self.progress.outcome,
+            "undoneBy": self.progress.undone_by,
+        })
+    }
+
+    /// Explains why the change has not succeeded.
+    pub(crate) async fn explain(&self, session: &Session, deadline: &WaitDeadline) -> String {
+        let mut lines = vec![self.summarize(deadline)];
+        lines.extend(self.describe_causes(session).await);
+
+        let suspects = describe_suspects(session, self.suspects()).await;
+        lines.extend(suspects.iter().map(|line| to_line(line)));
+
+        if self.is_standing() {
+            lines.extend(self.list_remedies());
+        }
+        if self.progress.is_rolling_back {
+            lines.push("a host was still rolling back when the time was over".to_owned());
+        }
+        if let Some(error) = &self.last_error {
+            lines.push(format!("the last request failed: {error}"));
+        }
+
+        lines.extend(self.describe_replacement());
+        lines.join("\n")
+    }
+
+    /// Returns whether the keys still have its values, so that the present state of the rollouts is about them.
+    pub(crate) fn is_standing(&self) -> bool {
+        !self.is_superseded() && !self.is_undone_by_cluster() && self.progress.undone_by.is_none()
+    }
+
+    fn is_superseded(&self) -> bool {
+        matches!(
+            self.progress.outcome,
+            Some(ChangeOutcome::Superseded { .. })
+        )
+    }
+
+    fn is_in_progress(&self) -> bool {
+        self.progress.outcome == Some(ChangeOutcome::InProgress)
+    }
+
+    fn suspects(&self) -> &[Suspect] {
+        match &self.progress.outcome {
+            Some(ChangeOutcome::Failed { suspects, .. }) => suspects,
+            Some(_) | None => &[],
+        }
+    }
+
+    fn is_suspect(&self) -> bool {
+        self.suspects().contains(&Suspect::Change { id: self.id })
+    }
+
+    fn covers(&self, group: &Group) -> bool {
+        self.progress.hooks.iter().any(|hook| hook.group == *group)
+    }
+
+    fn list_rollouts(&self) -> impl Iterator<Item = &ListedRollout> {
+        self.overview
+            .rollouts
+            .iter()
+            .filter(|rollout| self.covers(&rollout.group))
+    }
+
+    /// Returns the halt that a hook's failure has caused.
+    fn find_halt(&self, hook: &HookResult) -> Option<&ListedHalt> {
+        let rollout = find_rollout(&self.overview, &hook.group)?;
+        let is_of_hook = |halt: &&ListedHalt| {
+            halt.host == hook.host && Some(&halt.reason) == hook.reason.as_ref()
+        };
+
+        // While the change stands, a halt that has ended is about earlier values.
+        if self.is_standing() {
+            rollout.halt.iter().find(is_of_hook)
+        } else {
+            rollout
+                .halt
+                .iter()
+                .chain(&rollout.ended_halt)
+                .find(is_of_hook)
+        }
+    }
+
+    /// Returns a hook's state, with the details that only its rollout has.
+    fn to_step<'a>(&'a self, hook: &'a HookResult) -> HookLine<'a> {
+        let mut step = HookLine::new(hook);
+        if self.is_superseded() && hook.stage == HookStage::Applied {
+            let is_reverted = matches!(
+                self.progress.outcome,
+                Some(ChangeOutcome::Superseded {
+                    result: Supersession::Reverted,
+                    ..
+                })
+            );
+            step.state = if is_reverted {
+                "superseded"
+            } else {
+                "has a later change"
+            };
+        }
+
+        if self.is_standing()
+            && let Some(rollout) = find_rollout(&self.overview, &hook.group)
+            && let Some(host) = find_participant(&self.overview, hook)
+        {
+            let has_fault = host.phase.is_failure() || host.service_fault.is_some();
+            if hook.stage == HookStage::Failed && has_fault {
+                step.state = name_phase(rollout, host);
+            } else if hook.stage == HookStage::Waiting && host.phase == Phase::Waiting {
+                step.state = name_phase(rollout, host);
+                step.detail = step.detail.or(host.wait_reason.as_deref());
+            }
+        }
+        step
+    }
+
+    fn summarize(&self, deadline: &WaitDeadline) -> String {
+        let faulty = list_hosts_at(&self.progress.hooks, HookStage::is_failure);
+        let is_halted = self.list_rollouts().any(|rollout| rollout.halt.is_some());
+
+        if self.is_in_progress() {
+            format!("the rollout is {}", deadline.describe())
+        } else if self.is_superseded() {
+            "the rollout is superseded".to_owned()
+        } else if is_halted && self.is_standing() {
+            "the rollout is halted".to_owned()
+        } else if self.is_suspect() {
+            format!("change {} has failed", self.id)
+        } else if faulty.is_empty() {
+            format!(
+                "change {} has failed, because no host has applied it",
+                self.id
+            )
+        } else {
+            let names = to_line(&faulty.join(", "));
+            format!("the rollout is complete except on {names}; the change is not blamed")
+        }
+    }
+
+    /// Describes the hooks that have failed or, after a timeout, that hold the change up.
+    async fn describe_causes(&self, session: &Session) -> Vec<String> {
+        let is_cause = |hook: &&HookResult| {
+            let is_queued =
+                find_participant(&self.overview, hook).is_some_and(|host| host.waits_for.is_some());
+            let is_late = self.is_in_progress() && hook.stage.is_pending() && !is_queued;
+            is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
+        };
+
+        // Accept an older failure only from a hook that may have been failing before the change.
+        let mut min_index = 0;
+        if self.is_suspect() || self.is_superseded() {
+            min_index = read_change(session, self.id)
+                .await
+                .map_or(0, |change| change.index);
+        }
+
+        let mut lines = Vec::new();
+        for (position, hook) in self.progress.hooks.iter().filter(is_cause).enumerate() {
+            lines.push(summarize_hook(hook));
+            if position < DETAILED_FAILURES_MAX {
+                lines.extend(indent(self.detail_cause(session, hook, min_index).await));
+            }
+        }
+        lines
+    }
+
+    async fn detail_cause(
+        &self,
+        session: &Session,
+        hook: &HookResult,
+        min_index: u64,
+    ) -> Vec<String> {
+        if let Some(halt) = self.find_halt(hook) {
+            let has_output = halt.output.is_some() || halt.is_output_withheld;
+            let has_lost_service = halt.step.as_deref() == Some(ListedHalt::OBSERVATION);
+            if has_output || has_lost_service {
+                return explain::describe_step(session, halt);
+            }
+
+            // The halt can overtake the report that has its output.
+            return detail_hook(session, hook, halt.index).await;
+        }
+
+        // No step has failed on a host whose service is merely down, and the notes of its rollout have the advice.
+        let is_only_down = find_participant(&self.overview, hook)
+            .is_some_and(|host| host.service_fault.is_some() && !host.phase.is_failure());
+        if is_only_down {
+            return Vec::new();
+        }
+        detail_hook(session, hook, min_index).await
+    }
+
+    /// Describes what holds up its rollouts now, with the commands that help.
+    fn list_remedies(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+
+        for rollout in self.list_rollouts() {
+            if let Some(halt) = &rollout.halt {
+                let is_described = self
+                    .progress
+                    .hooks
+                    .iter()
+                    .any(|hook| self.find_halt(hook) == Some(halt));
+                if !is_described {
+                    lines.push(explain::summarize_halt(&rollout.group, halt));
+                }
+                lines.extend(explain::list_remedies(rollout, halt));
+            }
+
+            for note in list_notes(rollout, &SilentHosts::default()) {
+                lines.push(format!("{}: {note}", describe(&rollout.group)));
+            }
+        }
+
+        lines.extend(describe_lost_instances(&self.overview));
+        lines
+    }
+
+    /// Names the change with which someone has undone or replaced this one.
+    fn describe_replacement(&self) -> Option<String> {
+        let id = self.id;
+        if let Some(undo) = self.progress.undone_by
+            && !self.is_undone_by_cluster()
+        {
+            return Some(format!("change {id} was undone by change {undo}"));
+        }
+
+        let Some(ChangeOutcome::Superseded { by, result }) = self.progress.outcome else {
+            return None;
+        };
+        Some(match result {
+            Supersession::Reverted => format!("change {by} has reverted a value of change {id}"),
+            Supersession::NeverPassed => {
+                format!("change {id} did not pass before change {by} replaced its values")
+            }
+            Supersession::LaterFailed => format!(
+                "change {by} has replaced values of change {id}, and a hook has failed since"
+            ),
+            Supersession::LaterApplied => format!("change {by} has replaced values of change {id}"),
+        })
+    }
+}

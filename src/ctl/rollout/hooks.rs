@@ -1,0 +1,166 @@
+//! The state hooks as the coordinator rates them, from cluster version 6 on.
+
+use std::collections::BTreeSet;
+
+use super::explain::{describe, to_line};
+use crate::ctl::failures::describe_failure;
+use crate::ctl::session::Session;
+use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
+
+/// The number of failed hooks whose output a wait prints. Without `rollout`, all hosts usually fail in the same way.
+pub(super) const DETAILED_FAILURES_MAX: usize = 3;
+
+/// The state of one host's hook, in the words that a wait prints.
+pub(super) struct HookLine<'a> {
+    pub(super) group: &'a Group,
+    pub(super) host: &'a str,
+    pub(super) state: &'static str,
+    pub(super) detail: Option<&'a str>,
+    pub(super) is_left_out: bool,
+}
+
+impl<'a> HookLine<'a> {
+    pub(super) fn new(hook: &'a HookResult) -> Self {
+        Self {
+            group: &hook.group,
+            host: &hook.host,
+            state: name_stage(hook.stage),
+            detail: hook.reason.as_deref(),
+            is_left_out: hook.stage.is_left_out(),
+        }
+    }
+
+    pub(super) fn is_applied(&self) -> bool {
+        self.state == name_stage(HookStage::Applied)
+    }
+
+    /// Returns a text such as `w1: failed (exit 3)`.
+    pub(super) fn describe(&self) -> String {
+        let detail = self.detail.map(|detail| format!(" ({detail})"));
+        to_line(&format!(
+            "{}: {}{}",
+            self.host,
+            self.state,
+            detail.unwrap_or_default()
+        ))
+    }
+
+    /// Returns its line of standard output.
+    pub(super) fn format(&self, overview: &Overview) -> String {
+        format!(
+            "{}{}\n",
+            format_label(overview, self.group),
+            self.describe()
+        )
+    }
+}
+
+pub(super) fn name_stage(stage: HookStage) -> &'static str {
+    match stage {
+        HookStage::Waiting => "waiting",
+        HookStage::Changing => "changing",
+        HookStage::Observing => "unhealthy",
+        HookStage::RollingBack => "rolling back",
+        HookStage::Applied => "applied",
+        HookStage::Failed => "failed",
+        HookStage::Halted => "halted",
+        HookStage::Unable => "cannot begin",
+        HookStage::Drained => "drained, not waited for",
+        HookStage::Silent => "silent, not waited for",
+        HookStage::Removed => "removed, not waited for",
+        HookStage::Unchecked => "not checked",
+    }
+}
+
+/// Returns the start of a line about a hook. The lines of the only rollout have none.
+pub(super) fn format_label(overview: &Overview, group: &Group) -> String {
+    match overview.rollouts.as_slice() {
+        [only] if only.group == *group => String::new(),
+        _ => format!("{}: ", describe(group)),
+    }
+}
+
+pub(super) fn find_rollout<'a>(overview: &'a Overview, group: &Group) -> Option<&'a ListedRollout> {
+    overview
+        .rollouts
+        .iter()
+        .find(|rollout| rollout.group == *group)
+}
+
+/// Returns a hook's record in its rollout, or none if it takes part in no rollout.
+pub(super) fn find_participant<'a>(
+    overview: &'a Overview,
+    hook: &HookResult,
+) -> Option<&'a ListedHost> {
+    let rollout = find_rollout(overview, &hook.group)?;
+    rollout.hosts.iter().find(|host| host.name == hook.host)
+}
+
+/// Lists the hooks that take part in no rollout.
+pub(super) fn list_unregistered<'a>(
+    overview: &Overview,
+    hooks: &'a [HookResult],
+) -> Vec<&'a HookResult> {
+    hooks
+        .iter()
+        .filter(|hook| find_participant(overview, hook).is_none())
+        .collect()
+}
+
+/// Lists the hosts that have a hook in one of the selected stages.
+pub(super) fn list_hosts_at(
+    hooks: &[HookResult],
+    is_selected: impl Fn(HookStage) -> bool,
+) -> Vec<&str> {
+    let selected = hooks.iter().filter(|hook| is_selected(hook.stage));
+    let names: BTreeSet<&str> = selected.map(|hook| hook.host.as_str()).collect();
+    Vec::from_iter(names)
+}
+
+/// Returns whether a hook in this stage keeps a wait from succeeding.
+pub(super) fn is_unfinished(stage: HookStage) -> bool {
+    stage.is_pending() || stage.is_failure()
+}
+
+/// Returns a line such as `/config/lb (hook haproxy): failed on lb1: check: exit 1`.
+pub(super) fn summarize_hook(hook: &HookResult) -> String {
+    let state = if hook.stage == HookStage::Silent {
+        "silent"
+    } else {
+        name_stage(hook.stage)
+    };
+
+    let mut line = format!("{}: {state} on {}", describe(&hook.group), hook.host);
+    if let Some(reason) = &hook.reason {
+        line += &format!(": {reason}");
+    }
+    to_line(&line)
+}
+
+/// Returns the step and the output of a hook's failure at or after an index, or else the command that shows more.
+pub(super) async fn detail_hook(
+    session: &Session,
+    hook: &HookResult,
+    min_index: u64,
+) -> Vec<String> {
+    let mut lines = Vec::new();
+    if hook.stage == HookStage::Failed {
+        lines = describe_failure(session, &hook.host, &hook.group.hook, min_index).await;
+    }
+
+    if lines.is_empty() {
+        let show = format_host_command("show", &hook.host);
+        lines.push(format!("to find the cause: {show}"));
+    }
+    if hook.stage == HookStage::Unable {
+        let drain = format_host_command("drain", &hook.host);
+        lines.push(
+            "if the hook was stopped or removed, restart the hook service on that host".to_owned(),
+        );
+        lines.push(format!(
+            "to take the host out of service and skip it: {drain}"
+        ));
+    }
+    lines
+}

@@ -1,0 +1,131 @@
+//! The possible causes of a failure, and the changes in the history behind them.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::api::Api;
+use crate::ctl::session::Session;
+use crate::ctl::terminal::diff::to_safe_line;
+use crate::fleet::history::{HistoryEntry, HistoryQuery};
+use crate::fleet::rollout::{ListedHalt, ListedRollout, Suspect};
+
+/// The time after which an explanation goes without the history.
+const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The number of a change's keys that are named.
+const KEYS_MAX: usize = 5;
+
+/// Returns a line that names the suspects, or none if there are none.
+pub(crate) fn name_suspects(suspects: &[Suspect]) -> Option<String> {
+    let title = match suspects.len() {
+        0 => return None,
+        1 => "suspect",
+        _ => "suspects",
+    };
+
+    let names = suspects.iter().map(|suspect| match suspect {
+        Suspect::Change { id } => format!("change {id}"),
+        Suspect::UntrackedKey { key } => format!("an untracked key at or below {key}"),
+        Suspect::HookFile { host } => format!("the hook file or a template on {host}"),
+    });
+    let line = format!("{title}: {}", Vec::from_iter(names).join(", "));
+    Some(to_safe_line(line.as_bytes()))
+}
+
+/// Names the suspects, and describes the latest change among them.
+pub(super) async fn describe_suspects(session: &Session, suspects: &[Suspect]) -> Vec<String> {
+    let mut lines = Vec::from_iter(name_suspects(suspects));
+
+    let ids = suspects.iter().filter_map(|suspect| match suspect {
+        Suspect::Change { id } => Some(*id),
+        Suspect::UntrackedKey { .. } | Suspect::HookFile { .. } => None,
+    });
+    if let Some(id) = ids.max()
+        && let Some(change) = read_change(session, id).await
+    {
+        lines.extend(describe_change(&change));
+    }
+    lines
+}
+
+/// Describes what may have led to a halt. Below cluster version 6, only the history can tell.
+pub(super) async fn describe_origin(
+    session: &Session,
+    rollout: &ListedRollout,
+    halt: &ListedHalt,
+) -> Vec<String> {
+    if let Some(suspects) = &halt.suspects {
+        return describe_suspects(session, suspects).await;
+    }
+
+    let search = find_change(session, rollout.group.api, &rollout.keys, halt.index);
+    let Ok(Some(change)) = timeout(HISTORY_TIMEOUT, search).await else {
+        return Vec::new();
+    };
+
+    let has_passed_with_change = rollout
+        .hosts
+        .iter()
+        .any(|host| host.name == halt.host && host.applied_index >= Some(change.index));
+    if has_passed_with_change {
+        return vec![format!(
+            "{} had applied all recorded changes, so an untracked key below {} or the hook file has changed",
+            halt.host,
+            rollout.keys.join(" or ")
+        )];
+    }
+    describe_change(&change)
+}
+
+/// Returns the last recorded change at or below some keys, up to an index. None if a request fails.
+pub(super) async fn find_change(
+    session: &Session,
+    api: Api,
+    keys: &[String],
+    index: u64,
+) -> Option<HistoryEntry> {
+    let mut changes = Vec::new();
+    for key in keys {
+        let query = HistoryQuery {
+            key: Some(key.clone()),
+            api: Some(api),
+            max_index: Some(index),
+            limit: Some(1),
+            ..HistoryQuery::default()
+        };
+        changes.extend(session.client.fetch_history(&query).await.ok()?.changes);
+    }
+    changes.into_iter().max_by_key(|change| change.id)
+}
+
+/// Reads a change without its values. Returns none if the caller may not read it, or the request fails.
+pub(super) async fn read_change(session: &Session, id: u64) -> Option<HistoryEntry> {
+    let query = HistoryQuery {
+        id: Some(id),
+        ..HistoryQuery::default()
+    };
+    let response = timeout(HISTORY_TIMEOUT, session.client.fetch_history(&query)).await;
+    response.ok()?.ok()?.changes.pop()
+}
+
+fn describe_change(change: &HistoryEntry) -> Vec<String> {
+    let keys = change.keys.iter().take(KEYS_MAX);
+    let mut keys = Vec::from_iter(keys.map(|diff| to_safe_line(&diff.key)));
+    if change.key_count > keys.len() {
+        keys.push(format!("{} more", change.key_count - keys.len()));
+    }
+
+    let time = change.time.replace('T', " ");
+    let mut summary = format!(
+        "last recorded change: {} at {time} by {}",
+        keys.join(", "),
+        change.by
+    );
+    if let Some(subject) = change.message.iter().flat_map(|text| text.lines()).next() {
+        summary += &format!(": {subject}");
+    }
+
+    let advice = format!("to see that change: etcdctl history --show {}", change.id);
+    vec![summary, advice]
+}

@@ -304,7 +304,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
             revision: state.next_revision(),
             holder: step.daemon,
             is_edit,
-            availability: state.availability(host, &participant.hook),
+            availability: rate_before_turn(state, host, &participant),
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
                 .map(|(key, _)| key.clone())
@@ -329,6 +329,21 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         .is_some_and(|first| view.index > first.view.index && !view.has_values_of(&first.view))
     {
         rollout.recovery_failure = None;
+    }
+}
+
+/// Returns the availability of a host before its turn. Without an announcer, only its earlier failure shows that it is down.
+fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
+    let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
+    let has_instance = state
+        .affected_instances(host, &participant.hook)
+        .next()
+        .is_some();
+
+    if has_own_fault && !has_instance {
+        Availability::Down
+    } else {
+        state.availability(host, &participant.hook)
     }
 }
 

@@ -19,6 +19,9 @@ use serde::{Deserialize, Serialize};
 use super::host::{ServiceInstance, Ticket};
 use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
 
+/// The number of retries that count as progress. A host that is set aside may keep retrying for ever.
+const RETRIES_MAX: u8 = 2;
+
 /// The record of one host's hook in a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -334,6 +337,11 @@ impl Participant {
     /// Returns whether a change has failed, and has not been rolled back.
     pub(crate) fn is_broken(&self) -> bool {
         matches!(self.state.phase(), Phase::RollingBack | Phase::Failed)
+    }
+
+    /// Returns whether it has failed so often with the same values that nothing should wait for its next try.
+    pub(crate) fn keeps_failing(&self) -> bool {
+        self.retries > RETRIES_MAX
     }
 
     pub(crate) fn has_failed_with(&self, view: &View) -> bool {

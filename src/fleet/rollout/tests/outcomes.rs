@@ -123,3 +123,37 @@ fn a_pause_lets_the_running_turn_finish_and_grants_no_other() {
     site.update("b", 2);
     assert_eq!(site.outcome(change), "succeeded");
 }
+
+#[test]
+fn a_host_that_fails_with_good_values_too_does_not_halt_the_next_change() {
+    let mut site = Site::new(6, "a b");
+    site.fail("b", 2, Phase::RolledBack);
+    site.fail("b", (3, "1"), Phase::Failed);
+
+    site.write("port", 4);
+    assert_eq!(
+        site.send("b", ask(4.to_view(), Condition::Unfinished)),
+        "ok"
+    );
+    site.report_failure("b", 4, Phase::Failed);
+    site.update("a", 4);
+    assert!(site.undone.is_empty());
+}
+
+#[test]
+fn a_change_that_a_stopped_hook_has_failed_is_no_suspect_of_the_next_failure() {
+    let mut site = Site::new(6, "a b");
+    site.reports
+        .entry("b".to_owned())
+        .or_default()
+        .stopped_hooks
+        .push("app".to_owned());
+    let good = site.write("port", 2);
+    site.update("a", 2);
+    site.wait(20);
+    assert_eq!(site.outcome(good), "failed");
+
+    let bad = site.write("threads", 3);
+    site.fail("a", 3, Phase::RolledBack);
+    assert_eq!(site.undone, [bad]);
+}

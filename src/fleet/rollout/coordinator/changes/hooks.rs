@@ -13,9 +13,6 @@ use crate::fleet::rollout::{
     Cause, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase, View,
 };
 
-/// The number of retries of one host that a change waits for. A host that is set aside may keep retrying for ever.
-const RETRIES_MAX: u8 = 2;
-
 /// All that is known about the state hooks of the fleet.
 #[derive(Clone, Copy)]
 pub(crate) struct FleetHooks<'a> {
@@ -214,7 +211,7 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Silent);
         }
         if has_applied && (is_proven || fault.is_none() && has_working_files(participant)) {
-            return match self.find_unobserved_loss(participant, since) {
+            return match self.find_unobserved_loss(since) {
                 Some(key) => self.because(
                     HookStage::Observing,
                     &format!("/{key} went down after the change"),
@@ -236,7 +233,8 @@ impl<'a> KnownHook<'a> {
     }
 
     /// Returns the key of an instance that is down after a change. Its rollout may have ended while other hooks were pending.
-    fn find_unobserved_loss(&self, participant: &Participant, since: u64) -> Option<String> {
+    pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
+        let (_, participant) = self.registered?;
         let is_last_change = participant.began_index > since
             && participant.applied_index >= Some(participant.began_index);
         if !is_last_change {
@@ -278,7 +276,7 @@ impl<'a> KnownHook<'a> {
         let prohibition = rollout.find_prohibition(self.host, participant, availability);
         let is_halted = matches!(prohibition, Some(Obstacle::Halted { .. }));
 
-        if participant.retries > RETRIES_MAX
+        if participant.keeps_failing()
             && participant.began_index > since
             && participant.view.is_like(latest)
         {

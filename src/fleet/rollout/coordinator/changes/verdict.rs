@@ -86,12 +86,11 @@ impl<'a> Judge<'a> {
                 .iter_mut()
                 .filter(|result| result.stage.is_pending()),
         );
-        let are_stalled = !pending.is_empty()
-            && pending.iter().all(|result| {
-                result.stage == HookStage::Observing
-                    || result.stage == HookStage::Waiting
-                        && self.fleet.find(&result.group, &result.host).is_unheard()
-            });
+        let are_stalled = pending.iter().all(|result| {
+            result.stage == HookStage::Observing
+                || result.stage == HookStage::Waiting
+                    && self.fleet.find(&result.group, &result.host).is_unheard()
+        });
         if !are_stalled || timers.elapsed(Timer::Stalled(self.id)) < STALL_LIMIT {
             return;
         }
@@ -195,6 +194,8 @@ impl<'a> Judge<'a> {
             Some("it is not the only suspect")
         } else if let Some(finding) = findings.first() {
             finding.excuse
+        } else if self.has_unobserved_loss() {
+            Some("nothing shows that it has caused the loss of the service")
         } else if results.iter().all(|result| result.stage.is_left_out()) {
             Some("no host has tried it")
         } else {
@@ -210,6 +211,15 @@ impl<'a> Judge<'a> {
     fn is_sole_suspect(&self, findings: &[Finding<'_>]) -> bool {
         findings.iter().any(|finding| {
             finding.excuse.is_none() && finding.suspects == [Suspect::Change { id: self.id }]
+        })
+    }
+
+    fn has_unobserved_loss(&self) -> bool {
+        self.change.list_hooks().any(|(group, host)| {
+            self.fleet
+                .find(group, host)
+                .find_unobserved_loss(self.change.since)
+                .is_some()
         })
     }
 

@@ -95,7 +95,13 @@ impl Queue<'_> {
             } => {
                 let ends_soon =
                     cause.is_none() && (health.is_announced() || *health == Health::Stopped);
-                !ends_soon && !self.is_progressing(host)
+                let keeps_failing = self.state.hooks_of(host).any(|(_, participant)| {
+                    participant.keeps_failing()
+                        && participant
+                            .wanted()
+                            .is_none_or(|wanted| wanted.is_like(&participant.view))
+                });
+                !ends_soon && (keeps_failing || !self.is_progressing(host))
             }
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),

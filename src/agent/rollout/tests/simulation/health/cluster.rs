@@ -330,7 +330,6 @@ impl World {
 
         if let Some(replica) = replica {
             self.store(replica);
-            self.check_changes(undo);
         }
         if let Some(message) = &message
             && response.verdict != Verdict::Outdated
@@ -339,6 +338,7 @@ impl World {
             self.check_response(message, &response);
         }
         self.check_halts();
+        self.check_changes(undo);
 
         match message.map(|message| message.sender) {
             Some(Sender::Hook { hook, request, .. }) if !self.happens(30, "lost response") => {

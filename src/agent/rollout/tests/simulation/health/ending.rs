@@ -141,6 +141,13 @@ impl World {
             return Ok(());
         }
 
+        // If it dies after the rollout has ended, while a plain hook is pending, the change fails without a suspect.
+        let has_no_suspect =
+            matches!(outcome, Some(ChangeOutcome::Failed { suspects, .. }) if suspects.is_empty());
+        if has_no_suspect && has_plain_hook && self.may_fail_late(quality.effect) {
+            return Ok(());
+        }
+
         let later = Vec::from_iter(
             self.keys
                 .writes

@@ -335,11 +335,13 @@ impl World {
         has_no_way_back && hook.is_command_pending || has_rejected
     }
 
-    /// Returns whether a replica may count as a down host, because it was the primary before a reboot at cluster version 5.
+    /// Returns whether a replica may count as a down host, because it was the primary before a reboot or a turn at cluster version 5.
     pub(super) fn may_mistake_replica(&self, id: usize) -> bool {
-        let reboot = self.judge.hosts[self.instances[id].host].reboot.time;
+        let host = self.instances[id].host;
+        let turns = &self.judge.grants[self.hosts[host].hooks.clone()];
+        let mut grants = turns.iter().chain([&self.judge.hosts[host].reboot]);
         self.instances[id].service == Service::Database
-            && (1..=self.judge.records_lost_at).contains(&reboot)
+            && grants.any(|grant| (1..=self.judge.records_lost_at).contains(&grant.time))
     }
 
     /// Returns whether a change has passed somewhere. The hook files of different hosts cannot be compared, so any edit that

@@ -237,6 +237,7 @@ impl Survey<'_> {
                             hook: item.name.clone(),
                         },
                         stage: HookStage::Unchecked,
+                        phase: None,
                         reason: Some(format!(
                             "it runs oxetcd {}, and last reported: {}",
                             report.version, item.state
@@ -279,6 +280,7 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
             host: host.clone(),
             group: group.clone(),
             stage: HookStage::Applied,
+            phase: None,
             reason: None,
         };
         results.insert((group, host), applied);

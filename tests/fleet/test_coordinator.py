@@ -202,3 +202,17 @@ def test_a_backup_of_cluster_version_6_opens(programs, processes):
     assert records["drains"] == [{"host": "w2", **DRAIN}]
     assert [instance["key"] for instance in records["instances"]] == ["/services/web/w1", "/services/web/w2"]
     assert call(member, "POST", "/v2/rollouts/resume", APP)["verdict"] == "accepted"
+
+
+def test_a_backup_with_outcomes_opens(programs, processes):
+    """The backup has a good and a bad apply of a secret key, the automatic undo of the bad one, and a paused rollout."""
+    member = restore(programs, processes, "cluster-version-6/outcomes.snap")
+    undo, bad, good = call(member, "GET", "/v2/history?key=/config/lb&values=true")["changes"]
+
+    assert good["outcome"] == undo["outcome"] == {"kind": "succeeded"}
+    assert (bad["outcome"]["undo"], bad["undoneBy"]) == ({"kind": "done"}, undo["id"])
+    assert bad["keys"] == [{"key": "/config/lb/mode"}]
+
+    [revealed] = call(member, "GET", f"/v2/history?id={bad['id']}&values=true&secrets=true")["changes"]
+    assert revealed["keys"] == [{"key": "/config/lb/mode", "before": "good one", "after": "bad"}]
+    assert "pausedAt" in call(member, "GET", "/v2/rollouts")["rollouts"][0]

@@ -22,10 +22,15 @@ pub(super) struct HookLine<'a> {
 
 impl<'a> HookLine<'a> {
     pub(super) fn new(hook: &'a HookResult) -> Self {
+        let state = match hook.phase {
+            Some(phase) if hook.stage == HookStage::Failed && phase.is_undone() => phase.name(),
+            Some(_) | None => name_stage(hook.stage),
+        };
+
         Self {
             group: &hook.group,
             host: &hook.host,
-            state: name_stage(hook.stage),
+            state,
             detail: hook.reason.as_deref(),
             is_left_out: hook.stage.is_left_out(),
         }

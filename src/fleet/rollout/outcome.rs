@@ -4,7 +4,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use super::Group;
+use super::{Group, Phase};
 use crate::api::Api;
 
 /// What has become of a change. Every outcome other than `InProgress` is final.
@@ -106,6 +106,9 @@ pub(crate) struct HookResult {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) stage: HookStage,
+    /// Its phase in its rollout, if it has one. After a failure, this tells what has become of the rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) phase: Option<Phase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
 }

@@ -216,7 +216,7 @@ impl<'a> KnownHook<'a> {
                     HookStage::Observing,
                     &format!("/{key} went down after the change"),
                 ),
-                None => self.rate_verification(participant, since),
+                None => self.at(HookStage::Applied),
             };
         }
         if let Some(reason) = self.find_inability(participant, since) {
@@ -249,21 +249,6 @@ impl<'a> KnownHook<'a> {
                     && participant.has_failed_since_change(key, instance)
             })
             .map(|(key, _)| key.clone())
-    }
-
-    /// Rates a participant that has applied a change, but whose `verify` may be failing outside any turn.
-    fn rate_verification(&self, participant: &Participant, since: u64) -> HookResult {
-        let failure = self
-            .progress()
-            .and_then(|progress| progress.failure.as_ref());
-        let is_idle = participant.state == ParticipantState::Applied;
-
-        match failure {
-            Some(failure) if is_idle && failure.first_index <= since => {
-                self.because(HookStage::Failed, &failure.reason)
-            }
-            Some(_) | None => self.at(HookStage::Applied),
-        }
     }
 
     /// Rates a running participant that has not passed a change.
@@ -352,6 +337,9 @@ impl<'a> KnownHook<'a> {
             host: self.host.to_owned(),
             group: self.group.clone(),
             stage,
+            phase: self
+                .registered
+                .map(|(_, participant)| participant.state.phase()),
             reason: None,
         }
     }

@@ -18,7 +18,7 @@ use self::verdict::Judge;
 use super::observations::Evidence;
 use super::timers::Timers;
 use crate::fleet::rollout::state::FleetState;
-use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome};
+use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, Phase};
 
 /// Decides the outcomes that are due. Returns the ID of a change that must be undone together with these records.
 pub(super) fn observe(
@@ -71,5 +71,24 @@ pub(super) fn observe(
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }
+
+    note_rollbacks(state, &before);
     undo
+}
+
+/// Records the end of the rollbacks that were still running when their change failed.
+fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
+    for (id, change) in &before.changes {
+        for (position, result) in change.exceptions.iter().enumerate() {
+            if result.phase != Some(Phase::RollingBack) {
+                continue;
+            }
+
+            let participant = before.participant(&result.host, &result.group);
+            let phase = participant.map(|participant| participant.state.phase());
+            if phase != result.phase {
+                state.changes[id].exceptions[position].phase = phase;
+            }
+        }
+    }
 }

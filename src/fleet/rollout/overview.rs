@@ -105,7 +105,8 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether its host has passed with another hook file, and only hosts with the earlier one are halted.
+    /// Whether the values work with another hook file, so that only hosts with the failed file or a suspect one are halted.
+    /// The failed file may be an edit or a host's first one.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The command that ends it, for the console.

@@ -87,6 +87,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
         let halt = rollout.halt.as_ref();
         let halt = halt.filter(|halt| halt.ended.is_some() == is_ended)?;
         let detail = halt.detail.as_ref();
+
         Some(ListedHalt {
             host: halt.host.clone(),
             index: halt.view.index,
@@ -106,6 +107,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
             suspects: None,
         })
     };
+
     let hosts = rollout.hosts.iter().map(|(name, host)| ListedHost {
         name: name.clone(),
         phase: host.phase,
@@ -129,6 +131,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
         confirmed: host.standing.confirmed,
         file: host.standing.file.clone(),
     });
+
     let more = BTreeSet::from_iter(rollout.hosts.values().flat_map(|one| &one.standing.keys));
     ListedRollout {
         group: group.clone(),

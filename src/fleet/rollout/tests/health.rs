@@ -462,3 +462,38 @@ fn a_new_host_stands_in_only_after_its_first_run() {
     site.pass("b", 1);
     assert_eq!(site.reboot("a"), "ok");
 }
+
+#[test]
+fn a_recovered_host_waits_for_a_change_that_has_killed_another_one() {
+    let mut site = backends("a b c");
+    site.update("b", 2);
+    site.update("a", 3);
+    site.report("a", Down);
+    site.report("b", Down);
+    site.report("b", Announced);
+    site.wait(10);
+    assert_eq!(site.ask("b", 3), A_HAS_LOST);
+
+    site.report("b", Down);
+    assert_eq!(site.ask("b", 3), "ok");
+}
+
+#[test]
+fn endless_retries_do_not_hide_that_the_last_instance_is_stuck() {
+    let mut site = backends("a b");
+    site.report("b", Down);
+
+    for _ in 0..3 {
+        assert_eq!(site.ask("b", 2), "ok");
+        assert_eq!(site.ask("a", 2), "b has the turn");
+        assert!(!site.blocker.is_stuck);
+
+        site.report_failure("b", 2, Phase::RolledBack);
+        site.wait(61);
+    }
+
+    assert_eq!(site.ask("b", 2), "ok");
+    site.ask("a", 2);
+    assert_eq!(site.blocker.kind, "last-instance");
+    assert!(site.blocker.is_stuck);
+}

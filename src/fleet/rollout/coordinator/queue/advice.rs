@@ -38,6 +38,9 @@ impl Queue<'_> {
         (host, group): WaiterId<'_>,
         blocker: &Blocker,
     ) -> ListedBlocker {
+        let hidden = self.find_hidden_blocker((host, group), blocker);
+        let blocker = hidden.as_ref().unwrap_or(blocker);
+
         let is_stuck = self.is_stuck(blocker, group);
         let needs_free_turn = matches!(
             blocker,
@@ -81,6 +84,34 @@ impl Queue<'_> {
         }
     }
 
+    /// Returns the last instance that keeps a host waiting behind the retries of another one. Two hosts that keep failing
+    /// can hold the turn alternately for ever, which would look like progress.
+    fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
+        let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
+            return None;
+        };
+        if !self.keeps_failing(holder) {
+            return None;
+        }
+
+        let waiter = self.waiters.iter().find(|waiter| waiter.id() == id)?;
+        if waiter.is_overridden {
+            return None;
+        }
+        self.safety
+            .check_instances(&waiter.planned, &self.disruptions)
+    }
+
+    /// Returns whether a host has failed repeatedly with the same change, and asks for no other one.
+    fn keeps_failing(&self, host: &str) -> bool {
+        self.state.hooks_of(host).any(|(_, participant)| {
+            participant.keeps_failing()
+                && participant
+                    .wanted()
+                    .is_none_or(|wanted| wanted.is_like(&participant.view))
+        })
+    }
+
     /// Returns whether no pending turn or reboot can end a wait. A halt and a failed host are reported as such instead.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
@@ -95,13 +126,7 @@ impl Queue<'_> {
             } => {
                 let ends_soon =
                     cause.is_none() && (health.is_announced() || *health == Health::Stopped);
-                let keeps_failing = self.state.hooks_of(host).any(|(_, participant)| {
-                    participant.keeps_failing()
-                        && participant
-                            .wanted()
-                            .is_none_or(|wanted| wanted.is_like(&participant.view))
-                });
-                !ends_soon && (keeps_failing || !self.is_progressing(host))
+                !ends_soon && (self.keeps_failing(host) || !self.is_progressing(host))
             }
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),

@@ -10,7 +10,7 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
-    FleetState, Health, Participant, Redundancy, Rollout, ServiceInstance, Watch,
+    Availability, FleetState, Health, Participant, Redundancy, Rollout, ServiceInstance, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
@@ -250,8 +250,11 @@ impl<'a> Safety<'a> {
             rollout,
             participant,
         } = waiter.planned.hook?;
-        if waiter.rank == Rank::Down || waiter.planned.was_down || waiter.has_turn() {
+        if waiter.planned.was_down || waiter.has_turn() {
             return None;
+        }
+        if waiter.rank == Rank::Down {
+            return self.check_repair(&waiter.planned);
         }
 
         let find_loss = || {
@@ -279,6 +282,35 @@ impl<'a> Safety<'a> {
                 .get(loss.host()?)?
                 .has_passed_with(wanted);
         (!is_undo).then_some(loss)
+    }
+
+    /// Returns a host that has lost a service with the files that a recovered host wants. Such files are no repair.
+    fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
+        let Hook {
+            rollout,
+            participant,
+            ..
+        } = planned.hook?;
+        if self.state.availability(planned.host, &participant.hook) != Availability::Up {
+            return None;
+        }
+
+        let wanted = participant.wanted()?;
+        let wants_other_values = !participant.has_passed_with(wanted);
+
+        rollout.others(planned.host).find_map(|(host, updated)| {
+            // Compare the files only for a local edit, because the same values may render differently on each host.
+            let passed = updated.passed.as_ref()?;
+            let has_change =
+                passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);
+            let (key, health) = find_doubt(self.state, host, updated)?;
+
+            (has_change && health == Health::Failed).then(|| Blocker::LostService {
+                host: host.clone(),
+                key: key.to_owned(),
+                health,
+            })
+        })
     }
 
     /// Returns a service whose last healthy instance a disruption would take down.

@@ -73,11 +73,12 @@ fn is_broken(rules: Rules, promise: Promise) -> bool {
 #[test]
 fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
     let only = read_number("OXETCD_SEED");
+    let first = read_number("OXETCD_FIRST_SEED").unwrap_or(0);
     let count = read_number("OXETCD_SEEDS").unwrap_or(SEEDS);
     let mut coverage = BTreeMap::<&str, u64>::new();
     let mut failures = 0;
 
-    for seed in only.map_or(0..count, |seed| seed..seed + 1) {
+    for seed in only.map_or(first..first + count, |seed| seed..seed + 1) {
         let mut world = World::new(seed, Rules::Current);
         world.is_traced = only.is_some();
         if let Err(violation) = world.run() {

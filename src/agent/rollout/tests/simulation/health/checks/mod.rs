@@ -143,6 +143,7 @@ impl World {
                     | RolloutStep::Leave => {}
                 }
             }
+
             (
                 Change::Drain {
                     host,
@@ -155,6 +156,7 @@ impl World {
                 self.check_drain(self.find_host(host), response.blocker.is_some());
                 self.note_drain(self.find_host(host));
             }
+
             (
                 Change::Release { host, .. }
                 | Change::ReleaseHost { host, .. }

@@ -14,7 +14,7 @@ SECRET = "Zq7xK2vW9pLm4TbY"
 # It prints the secret, and fails if the file has the name of the step as its value.
 SCRIPT = 'echo "{step} uses $PASSWORD"; ! grep -qx {step} {file}'
 
-# With the value `template`, its error quotes the secret.
+# With the value `template`, it fails in an expression that has the secret.
 TEMPLATE = "{% set value = get('KEY/value') %}{{ get('KEY/' ~ env('PASSWORD')) if value == 'template' else value }}"
 
 
@@ -123,8 +123,8 @@ def test_outcomes_and_history_have_no_output_and_root_reads_it_after_the_undo(fl
         assert job.returncode == 5 and SECRET not in job.stdout + job.stderr, job
         host.wait_for("up to date", "good")
 
-        shown = site.ctl("host", "show", host.name)
-        assert (SECRET if step == "template" else f"| {step} uses {SECRET}") in shown
+        _, shown = site.ctl("host", "show", host.name).split("Last failure of the hook app")
+        assert ("there is no value" if step == "template" else f"| {step} uses {SECRET}") in shown
         assert (f"| the service uses {SECRET}" in shown) == (step in ("command", "verify"))
         [failure] = json.loads(read_failures(connect(member.port, reader), host))
         assert failure["isOutputWithheld"] and SECRET not in json.dumps(failure)

@@ -76,11 +76,11 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
     let (mut text, mut json) = (print::format_host(host), json!(host));
 
     // Unlike the reports, the records need a quorum.
-    let mut halted_hooks = Vec::new();
+    let mut halts = Vec::new();
     if let Ok(Ok(overview)) = timeout(RESPONSE_TIMEOUT, session.client.fetch_rollouts()).await {
         for rollout in &overview.rollouts {
-            if rollout.halt.as_ref().is_some_and(|halt| halt.host == name) {
-                halted_hooks.push(rollout.group.hook.clone());
+            if let Some(halt) = rollout.halt.as_ref().filter(|halt| halt.host == name) {
+                halts.push((rollout.group.hook.clone(), halt.index));
             }
         }
 
@@ -97,7 +97,8 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
         let output = lines[1..].join("\n  ");
 
         // The explanation of a halt may quote the same output.
-        let is_quoted = halted_hooks.contains(&failure.hook) && text.contains(&output);
+        let is_halt = halts.contains(&(failure.hook.clone(), failure.index));
+        let is_quoted = is_halt && text.contains(&output);
         if !is_quoted {
             text += &format!(
                 "\nLast failure of the hook {}:\n  {}\n",

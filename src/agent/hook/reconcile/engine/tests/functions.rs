@@ -40,6 +40,7 @@ fn keys_are_read() {
         good("{% if get('/s/no') %}1{% endif %}{{ exists('/s/web') }}"),
         "true"
     );
+
     assert_eq!(
         good("{% for n in ls('/s') %}{{ n.name }}:{{ n.dir }} {% endfor %}"),
         "json:false template:false web:true "
@@ -56,6 +57,7 @@ fn keys_are_read() {
         good("{{ (glob('/s/*/a') | first).value }} {{ get(node('/s/web/a')) }}"),
         "10.0.0.1:80 10.0.0.1:80"
     );
+
     assert_eq!(
         good("{% set d = json(get('/s/json')) %}{{ d.IP }}:{{ d.ports[1] }}"),
         "10.0.0.3:81"

@@ -75,3 +75,11 @@ def test_a_silent_host_is_left_out_and_causes_no_undo_when_it_returns(ci):
     ci.ctl("rollout", "wait", PREFIX, status=5)
     assert ci.read_outcome(job.change) == {"kind": "succeeded"}
     assert ci.list_undone() == []
+
+
+def test_a_value_that_no_host_has_tried_fails_the_repeated_job_too(ci):
+    ci.add_host("w1")
+    ci.member.ctl("host", "drain", "w1")
+
+    assert "no host has tried it" in ci.start_job(value="bad").finish(5)
+    assert "no host has confirmed" in ci.ctl("apply", ci.commit(value="bad"), "--wait", status=5)

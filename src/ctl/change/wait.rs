@@ -84,7 +84,13 @@ impl ChangeWait<'_> {
                 None => NO_CHANGE.to_owned(),
             };
             let waited = self.wait_for_keys(&hooks.rollouts, deadline).await?;
-            return waited.to_result().map_err(|exit| add_note(exit, &note));
+            waited.to_result().map_err(|exit| add_note(exit, &note))?;
+            if waited.has_skipped_all() {
+                return Err(Exit::incomplete(
+                    "no host has confirmed the keys: start or resume a host",
+                ));
+            }
+            return Ok(());
         };
 
         let Err(exit) = self.report_outcome("wait", &followed, &deadline).await else {
@@ -237,7 +243,12 @@ impl ChangeWait<'_> {
             Some(ChangeOutcome::Failed {
                 undo: AutomaticUndo::Declined { reason },
                 ..
-            }) => &format!("was not undone, because {reason}"),
+            }) => {
+                // Do not advise an undo, because what has kept the cluster from it may make it wrong or impossible.
+                return format!(
+                    "change {id} was not undone, because {reason}; correct the cause, and apply the file again"
+                );
+            }
             Some(ChangeOutcome::Failed { .. }) if wants_undo => {
                 "was not undone, because it was made without --undo-on-failure"
             }

@@ -181,6 +181,12 @@ impl WaitReport {
         })
     }
 
+    /// Returns whether the wait has left out every hook, so that it says nothing about the keys.
+    pub(crate) fn has_skipped_all(&self) -> bool {
+        let hooks = &self.targets.hooks;
+        !hooks.is_empty() && hooks.iter().all(|hook| hook.stage.is_left_out())
+    }
+
     /// Fails with the explanation, unless the change is applied.
     pub(crate) fn to_result(&self) -> Result<(), Exit> {
         (self.failure.as_deref()).map_or(Ok(()), |text| Err(Exit::incomplete(text)))

@@ -53,7 +53,9 @@ impl ListedFailure {
     /// Returns the time, the step and the reason.
     pub(crate) fn summarize(&self) -> String {
         let time = format_time(self.time);
-        format!("at {time}, in the step {}: {}", self.step, self.reason)
+        let step = format!("{}: ", self.step);
+        let result = self.reason.strip_prefix(&step).unwrap_or(&self.reason);
+        format!("at {time}, in the step {step}{result}")
     }
 }
 

@@ -112,7 +112,9 @@ impl HookDirectory {
 
     /// Whether a directory has a file of a hook of this name, valid or not.
     pub(crate) fn has_file(directory: &Path, name: &str) -> bool {
-        directory.join(format!("{name}{EXTENSION}")).exists()
+        // Assume that it exists if the directory cannot be read, so that a dead hook is not taken for a removed one.
+        let path = directory.join(format!("{name}{EXTENSION}"));
+        path.try_exists().unwrap_or(true)
     }
 
     /// Returns metadata that changes whenever a hook's file in this directory is added, changed, replaced or removed.

@@ -341,10 +341,15 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         .is_some();
 
     if has_own_fault && !has_instance {
-        Availability::Down
-    } else {
-        state.availability(host, &participant.hook)
+        return Availability::Down;
     }
+
+    // Keep the doubt about a service that may be in a crash loop, because the turn ends its observation.
+    let availability = state.availability(host, &participant.hook);
+    if availability == Availability::Up && participant.is_losing_service() {
+        return Availability::Degraded;
+    }
+    availability
 }
 
 /// Records that a host is up to date. If that ends a turn, the observation of its services begins.

@@ -142,7 +142,7 @@ pub(crate) enum Availability {
     /// No instance has failed. This includes a host without instances.
     #[default]
     Up,
-    /// Some instances have failed.
+    /// Some instances have failed. For a turn, this includes a lost service that has only just returned.
     Degraded,
     /// All instances have failed.
     Down,

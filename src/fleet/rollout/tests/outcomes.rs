@@ -1,5 +1,6 @@
 //! The outcomes of changes, their automatic undo, and pauses.
 
+use super::health::backends;
 use super::site::*;
 use crate::fleet::rollout::coordinator::{AnnouncerState, KeyChange};
 
@@ -101,6 +102,23 @@ fn a_service_that_dies_while_another_hook_is_pending_fails_the_change() {
 
     site.wait(130);
     assert_eq!(site.outcome(change), "failed");
+}
+
+#[test]
+fn the_repair_of_a_crash_loop_does_not_make_its_cause_succeed() {
+    let mut site = backends("a b");
+    let change = site.write("port", 2);
+    site.update("a", 2);
+    assert_eq!(site.ask("b", 2), "ok");
+    site.report("a", AnnouncerState::Down);
+    site.report("a", AnnouncerState::Announced);
+    site.pass("b", 2);
+    site.wait(10);
+
+    site.write("port", 3);
+    assert_eq!(site.ask("a", 3), "ok");
+    site.wait(1);
+    assert_eq!(site.outcome(change), "in progress");
 }
 
 #[test]

@@ -287,7 +287,17 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        if is_halted && has_seen_change {
+        // A new host falls back on the last good values during a halt, and may keep retrying those for ever.
+        let is_change_halted = rollout
+            .active_halt()
+            .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
+        let has_fallen_back = is_change_halted
+            && !has_seen_change
+            && rollout
+                .find_last_good(participant)
+                .is_some_and(|good| good.has_values_of(latest));
+
+        if is_halted && has_seen_change || has_fallen_back {
             self.at(HookStage::Halted)
         } else if phase == Phase::Changing && participant.request.is_none() {
             self.at(HookStage::Changing)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::failures::{count_failing_peers, record_lost_service};
-use super::observations::{Evidence, ObservedHost};
+use super::observations::{Evidence, ObservedHost, SILENCE};
 use super::redundancy::ASSUMED_CHECK_PERIOD;
 use super::timers::{Timer, Timers};
 use crate::fleet::rollout::state::{
@@ -168,7 +168,10 @@ impl Watched<'_> {
         }
 
         // A replica that is promoted stops announcing its former role, so observe its new one instead.
-        if let Some(role) = self.find_new_role(keys) {
+        // A role that comes much later than the loss does not explain it.
+        if let Some(role) = self.find_new_role(keys)
+            && timers.elapsed(self.timer(Timer::Lost)) <= self.longest_check_period().max(SILENCE)
+        {
             let kept = keys.iter().filter(|key| *key != lost).cloned();
             return Some(Watch::Observing {
                 keys: kept.chain([role]).collect(),
@@ -182,6 +185,8 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
+                // Stop the timer now, because a loss in the very next decision would otherwise inherit it.
+                timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }
         } else if is_overdue && !self.is_restarting() {

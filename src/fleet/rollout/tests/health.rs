@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::site::*;
 use crate::fleet::rollout::coordinator::AnnouncerState::{
-    Announced, Disconnected, Down, Settling, ShutDown, Stopped, Suspect,
+    Announced, Disconnected, Down, Settling, ShutDown, Stopped, Suspect, Withdrawn,
 };
 use crate::fleet::rollout::coordinator::Coordinator;
 use crate::fleet::rollout::state::FollowerName;
@@ -496,4 +496,37 @@ fn endless_retries_do_not_hide_that_the_last_instance_is_stuck() {
     site.ask("a", 2);
     assert_eq!(site.blocker.kind, "last-instance");
     assert!(site.blocker.is_stuck);
+}
+
+#[test]
+fn a_loss_just_after_a_recovery_gets_its_own_time() {
+    let mut site = backends("a b");
+    site.update("a", 2);
+    assert_eq!(site.ask("b", 2), "ok");
+    site.report("a", Down);
+    site.report("a", Announced);
+    site.wait(30);
+
+    site.report("a", Down);
+    assert!(!site.is_halted());
+    site.wait(30);
+    assert!(site.is_halted());
+}
+
+#[test]
+fn a_withdrawal_is_not_confirmed_while_a_follower_fails_beside_a_healthy_peer() {
+    let mut site = backends("a b");
+    assert_eq!(site.ask("a", 2), "ok");
+    site.failing_follower = Some(FollowerName {
+        host: "lb".to_owned(),
+        hook: "nginx".to_owned(),
+    });
+    site.report("a", Withdrawn);
+
+    let confirmation = ask(2.to_view(), Condition::Unfinished);
+    site.send("a", confirmation.clone());
+    assert_eq!(site.blocker.kind, "failing-follower");
+
+    site.report("b", Down);
+    assert_eq!(site.send("a", confirmation), "ok");
 }

@@ -175,3 +175,16 @@ fn a_change_that_a_stopped_hook_has_failed_is_no_suspect_of_the_next_failure() {
     site.fail("a", 3, Phase::RolledBack);
     assert_eq!(site.undone, [bad]);
 }
+
+#[test]
+fn a_new_host_with_the_last_good_values_does_not_delay_the_outcome_of_a_halted_change() {
+    let mut site = Site::new(6, "a b");
+    site.fail("a", 2, Phase::RolledBack);
+    assert_eq!(site.send("c", ask(1.to_view(), Condition::New)), "ok");
+
+    let change = site.write("port", 3);
+    site.fail("a", 3, Phase::RolledBack);
+    assert_eq!(site.ask("b", 3), HALTED);
+    site.wait(5);
+    assert_eq!(site.outcome(change), "failed");
+}

@@ -8,6 +8,7 @@ mod admission;
 mod advice;
 mod blocker;
 mod disruption;
+mod losses;
 mod safety;
 
 use std::collections::BTreeMap;

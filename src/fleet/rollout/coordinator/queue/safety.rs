@@ -4,13 +4,12 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::blocker::Blocker;
-use super::disruption::{Disruption, DisruptionKind, Hook, Rank, Waiter};
+use super::disruption::{Disruption, DisruptionKind, Hook, Waiter};
 use crate::fleet::rollout::coordinator::redundancy::{Member, Services, group_by_service};
 use crate::fleet::rollout::coordinator::rules::Rule;
-use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
-    Availability, FleetState, Health, Participant, Redundancy, Rollout, ServiceInstance, Watch,
+    FleetState, Health, Participant, Redundancy, Rollout, ServiceInstance, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
@@ -22,7 +21,7 @@ pub(super) struct Safety<'a> {
     listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
     services: OnceCell<Services<'a>>,
     /// For each rollout, the lost service that pauses it.
-    losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
+    pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
 }
 
 impl<'a> Safety<'a> {
@@ -243,76 +242,6 @@ impl<'a> Safety<'a> {
         !is_unrelated && !is_observed
     }
 
-    /// Returns an updated host that has lost a service, unless the waiter's turn may repair one.
-    fn check_updated_hosts(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
-        let Hook {
-            group,
-            rollout,
-            participant,
-        } = waiter.planned.hook?;
-        if waiter.planned.was_down || waiter.has_turn() {
-            return None;
-        }
-        if waiter.rank == Rank::Down {
-            return self.check_repair(&waiter.planned);
-        }
-
-        let find_loss = || {
-            rollout.participants.iter().find_map(|(host, updated)| {
-                let (key, health) = find_doubt(self.state, host, updated)?;
-                Some(Blocker::LostService {
-                    host: host.clone(),
-                    key: key.to_owned(),
-                    health,
-                })
-            })
-        };
-        let loss = self
-            .losses
-            .borrow_mut()
-            .entry(group)
-            .or_insert_with(find_loss)
-            .clone()?;
-
-        // Do not delay an undo because of the values that it undoes.
-        let wanted = participant.wanted()?;
-        let is_undo = rollout.is_known_good(wanted)
-            && !rollout
-                .participants
-                .get(loss.host()?)?
-                .has_passed_with(wanted);
-        (!is_undo).then_some(loss)
-    }
-
-    /// Returns a host that has lost a service with the files that a recovered host wants. Such files are no repair.
-    fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
-        let Hook {
-            rollout,
-            participant,
-            ..
-        } = planned.hook?;
-        if self.state.availability(planned.host, &participant.hook) != Availability::Up {
-            return None;
-        }
-
-        let wanted = participant.wanted()?;
-        let wants_other_values = !participant.has_passed_with(wanted);
-
-        rollout.others(planned.host).find_map(|(host, updated)| {
-            // Compare the files only for a local edit, because the same values may render differently on each host.
-            let passed = updated.passed.as_ref()?;
-            let has_change =
-                passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);
-            let (key, health) = find_doubt(self.state, host, updated)?;
-
-            (has_change && health == Health::Failed).then(|| Blocker::LostService {
-                host: host.clone(),
-                key: key.to_owned(),
-                health,
-            })
-        })
-    }
-
     /// Returns a service whose last healthy instance a disruption would take down.
     pub(super) fn check_instances(
         &self,
@@ -386,12 +315,29 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        self.list_at_risk(planned).find_map(|(key, instance)| {
-            Some(Blocker::FailingFollower {
-                follower: instance.failing_follower.clone()?,
-                key: key.clone(),
+        // Include what a turn has just withdrawn, because a follower that has refused an empty list still sends it requests.
+        // Require a substitute, because without one that follower recovers only when the turn ends.
+        let is_in_turn = planned
+            .hook
+            .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
+        let withdrawn = self
+            .state
+            .instances_of(planned.host)
+            .filter(|(key, instance)| {
+                is_in_turn
+                    && instance.health == Health::Withdrawn
+                    && planned.affects(key, instance)
+                    && self.find_substitute(planned, key, &[]).is_some()
+            });
+
+        self.list_at_risk(planned)
+            .chain(withdrawn)
+            .find_map(|(key, instance)| {
+                Some(Blocker::FailingFollower {
+                    follower: instance.failing_follower.clone()?,
+                    key: key.clone(),
+                })
             })
-        })
     }
 
     /// Returns a service whose redundancy the next checks will decide. A turn could not tell its loss from a takeover.

@@ -1,0 +1,79 @@
+//! The wait for an updated host that has lost a service, and the repairs that are exempt from it.
+
+use super::blocker::Blocker;
+use super::disruption::{Disruption, Hook, Rank, Waiter};
+use super::safety::Safety;
+use crate::fleet::rollout::coordinator::watch::find_doubt;
+use crate::fleet::rollout::state::{Availability, Health};
+
+impl<'a> Safety<'a> {
+    /// Returns an updated host that has lost a service, unless the waiter's turn may repair one.
+    pub(super) fn check_updated_hosts(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
+        let Hook {
+            group,
+            rollout,
+            participant,
+        } = waiter.planned.hook?;
+        if waiter.planned.was_down || waiter.has_turn() {
+            return None;
+        }
+        if waiter.rank == Rank::Down {
+            return self.check_repair(&waiter.planned);
+        }
+
+        let find_loss = || {
+            rollout.participants.iter().find_map(|(host, updated)| {
+                let (key, health) = find_doubt(self.state, host, updated)?;
+                Some(Blocker::LostService {
+                    host: host.clone(),
+                    key: key.to_owned(),
+                    health,
+                })
+            })
+        };
+        let loss = self
+            .losses
+            .borrow_mut()
+            .entry(group)
+            .or_insert_with(find_loss)
+            .clone()?;
+
+        // Do not delay an undo because of the values that it undoes.
+        let wanted = participant.wanted()?;
+        let is_undo = rollout.is_known_good(wanted)
+            && !rollout
+                .participants
+                .get(loss.host()?)?
+                .has_passed_with(wanted);
+        (!is_undo).then_some(loss)
+    }
+
+    /// Returns a host that has lost a service with the files that a recovered host wants. Such files are no repair.
+    fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
+        let Hook {
+            rollout,
+            participant,
+            ..
+        } = planned.hook?;
+        if self.state.availability(planned.host, &participant.hook) != Availability::Up {
+            return None;
+        }
+
+        let wanted = participant.wanted()?;
+        let wants_other_values = !participant.has_passed_with(wanted);
+
+        rollout.others(planned.host).find_map(|(host, updated)| {
+            // Compare the files only for a local edit, because the same values may render differently on each host.
+            let passed = updated.passed.as_ref()?;
+            let has_change =
+                passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);
+            let (key, health) = find_doubt(self.state, host, updated)?;
+
+            (has_change && health == Health::Failed).then(|| Blocker::LostService {
+                host: host.clone(),
+                key: key.to_owned(),
+                health,
+            })
+        })
+    }
+}

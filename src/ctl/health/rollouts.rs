@@ -155,7 +155,12 @@ fn diagnose_hosts(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<Finding>
 
     if let Some(note) = explain::describe_files(rollout) {
         let advice = "copy the hook and its templates to all hosts; to differ on purpose, use host.name in one template";
-        findings.push(finding(Level::Warning, CHECK, format!("{name}: {note}"), advice));
+        findings.push(finding(
+            Level::Warning,
+            CHECK,
+            format!("{name}: {note}"),
+            advice,
+        ));
     }
 
     if let Some(note) = explain::describe_old_agents(rollout) {

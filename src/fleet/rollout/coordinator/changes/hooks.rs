@@ -235,8 +235,15 @@ impl<'a> KnownHook<'a> {
     /// Returns the key of an instance that is down after a change. Its rollout may have ended while other hooks were pending.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
-        let is_last_change = participant.began_index > since
-            && participant.applied_index >= Some(participant.began_index);
+
+        // A host that has given a later turn back still runs the files of the change.
+        let has_passed_turn = participant.applied_index >= Some(participant.began_index);
+        let has_returned_turn = !has_passed_turn
+            && participant.state.phase() == Phase::Waiting
+            && !participant.has_lost_passed_files
+            && participant.applied_index > Some(since);
+        let is_last_change =
+            participant.began_index > since && (has_passed_turn || has_returned_turn);
         if !is_last_change {
             return None;
         }
@@ -245,8 +252,10 @@ impl<'a> KnownHook<'a> {
             .state
             .instances_of(self.host)
             .find(|(key, instance)| {
-                instance.health == Health::Failed
-                    && participant.has_failed_since_change(key, instance)
+                // The unused turn has replaced the time of the change, so count an earlier failure too.
+                let may_follow_change = participant.has_failed_since_change(key, instance)
+                    || has_returned_turn && participant.hook.affects(key, instance);
+                instance.health == Health::Failed && may_follow_change
             })
             .map(|(key, _)| key.clone())
     }

@@ -128,11 +128,12 @@ def test_a_host_with_a_key_that_it_cannot_read_takes_no_part(programs, processes
     outages = count_outages(reader)
     admin.ctl("role", "revoke", "reader", "--read", "--prefix", "--key", "/part")
     wait_for(lambda: count_outages(reader) > outages, "the hook follows fewer keys")
-    # The host cannot see the deletion, and keeps the value.
+    # The host cannot see the deletion, and keeps the value. The other hook gets both changes at once, so that its
+    # rollback does not depend on whether the deletion alone has counted as a success.
+    admin.kill()
     admin.ctl("v3", "del", "/part")
-    admin.wait_until_settled("first")
     admin.ctl("v3", "put", "/part/value", "bad")
-    admin.wait_for("rolled back", "first")
+    admin.start().wait_for("rolled back", "first!")
     reader.wait_for("failing", "first!", "grant it the prefix /part, and restart the hook")
     admin.ctl("v3", "put", "/part/value", "bad")
     revision = json.loads(admin.ctl("v3", "get", "/part/value", "-w", "json"))["header"]["revision"]

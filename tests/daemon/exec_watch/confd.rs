@@ -26,15 +26,23 @@ fn convert(site: &Site, name: &str, resource: &str, template: &str) -> Ran {
 
 fn compare_with_confd(prefix: &str) {
     let recorded: Value = serde_json::from_str(include_str!("confd.json")).expect("JSON");
+
+    // Use batches, because the service checks each template in a child process before it starts any hook.
+    for cases in recorded["cases"].as_array().expect("cases").chunks(20) {
+        compare_cases(prefix, &recorded["keys"], cases);
+    }
+}
+
+fn compare_cases(prefix: &str, keys: &Value, cases: &[Value]) {
     let site = Site::new(&[]);
-    for (key, value) in recorded["keys"].as_object().expect("keys") {
+    for (key, value) in keys.as_object().expect("keys") {
         site.put(&format!("{prefix}{key}"), value.as_str().expect("a value"));
     }
     // confd sees none of these.
     site.put(&format!("{prefix}/c/k"), "outside");
     site.put(&format!("{prefix}/a/_s"), "hidden");
     site.ctl(&format!("mkdir {prefix}/a/svc/old/empty"));
-    let cases = recorded["cases"].as_array().expect("cases");
+
     let resource = format!("Prefix = '{prefix}'\nkeys = ['/a', 'b/']");
     for (index, case) in cases.iter().enumerate() {
         let ran = convert(

@@ -166,6 +166,6 @@ fn a_join_is_bounded() {
     let _watcher = site.start();
     for (name, _) in joins {
         let error = site.outcome(name).expect_err("too long");
-        assert!(error.contains("a text is longer than"), "{error}");
+        assert!(error.contains("needs too much memory"), "{error}");
     }
 }

@@ -166,6 +166,9 @@ fn a_join_is_bounded() {
     let _watcher = site.start();
     for (name, _) in joins {
         let error = site.outcome(name).expect_err("too long");
-        assert!(error.contains("needs too much memory"), "{error}");
+        assert!(
+            error.contains("the template needs too much memory"),
+            "{error}"
+        );
     }
 }

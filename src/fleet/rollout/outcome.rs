@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Group, Phase};
 use crate::api::Api;
 
-/// What has become of a change. Every outcome other than `InProgress` is final.
+/// The outcome of a change. Every outcome other than `InProgress` is final.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "kind",

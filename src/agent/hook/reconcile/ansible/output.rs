@@ -24,7 +24,7 @@ enum Printed {
 #[derive(Default)]
 struct Outputs {
     file: Printed,
-    /// Those of the running macros and blocks, with the innermost one last.
+    /// The stack of output buffers of the active macros and blocks.
     captures: Vec<Printed>,
 }
 

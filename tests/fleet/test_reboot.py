@@ -25,6 +25,7 @@ reader: {read: [/config/*, /coreos.com/*]}
 SYSTEMCTL = """#!/bin/sh
 echo "$*" >>/var/lib/systemctl
 [ "$*" != "show --value --property=SoftRebootsCount" ] || { read -r count </var/lib/soft-reboots; echo "$count"; }
+[ "$1" != reboot ] || echo "$SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT" >/var/lib/skips-soft-reboot
 [ ! -e "/var/lib/fails-$1" ] || { echo "Access denied" >&2; exit 1; }
 """
 ENTER = """
@@ -325,6 +326,7 @@ def test_a_soft_reboot_counts_and_a_lost_announcer_needs_a_release(machines):
     n1.host.ctl("host", "drain", "w1")
     w1.wait_for_report("services", "/services/by-hand", "drained")
     assert w1.start("reboot").wait(TIMEOUT) == 0
+    assert (w1.root / "lib/skips-soft-reboot").read_text() == "1\n", "the command itself asks for a full reboot"
     n1.host.ctl("host", "resume", "w1")
     by_hand.terminate()
     by_hand.wait(TIMEOUT)

@@ -99,6 +99,9 @@ pub(super) async fn run(program: &str, arguments: &[&str]) -> std::io::Result<Ou
     Command::new(program)
         .args(arguments)
         .env_remove("NOTIFY_SOCKET")
+        // Ask for a full reboot even if /run/nextroot exists. A soft reboot would keep the old kernel, and also
+        // /run/reboot-required, which would cause a second reboot.
+        .env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1")
         .stdin(Stdio::null())
         .process_group(0)
         .output()

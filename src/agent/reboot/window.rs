@@ -1,4 +1,4 @@
-//! The daily or weekly time for reboots, in locksmith's form. Pure.
+//! The days and the time for reboots: locksmith's form, extended by lists and ranges of days. Pure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,11 +17,13 @@ pub(crate) const LOCKSMITH_PREFIX: &str = "LOCKSMITHD_";
 
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
+/// For each of [`DAYS`], whether a window opens on it.
+type Days = [bool; 7];
+
 /// A window that opens at a local time, and stays open for a length of elapsed time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RebootWindow {
-    /// The days since Sunday; none for each day.
-    day: Option<i8>,
+    days: Days,
     time: Time,
     length: Duration,
 }
@@ -29,7 +31,9 @@ pub(crate) struct RebootWindow {
 /// A refused window.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidWindow {
-    #[error("the start of the reboot window is {0:?}, expected a time such as 04:00 or Thu 04:00")]
+    #[error(
+        "the start of the reboot window is {0:?}, expected a time such as 04:00 or Thu 04:00, or with several days, Mon-Fri 04:00 or Sat,Sun 04:00"
+    )]
     Start(String),
     #[error(
         "the length of the reboot window is {0:?}, expected a duration above 0 with a unit, such as 1h30m"
@@ -53,13 +57,13 @@ impl RebootWindow {
             ("", "") => Ok(None),
             ("", _) | (_, "") => Err(InvalidWindow::Incomplete),
             (start, length) => {
-                let (day, time) =
+                let (days, time) =
                     parse_start(start).ok_or_else(|| InvalidWindow::Start(start.to_owned()))?;
                 let valid = duration::parse(length)
                     .ok()
                     .filter(|length| !length.is_zero());
                 let length = valid.ok_or_else(|| InvalidWindow::Length(length.to_owned()))?;
-                Ok(Some(Self { day, time, length }))
+                Ok(Some(Self { days, time, length }))
             }
         }
     }
@@ -71,8 +75,8 @@ impl RebootWindow {
         let is_open = |start: &Zoned| now.duration_since(start).unsigned_abs() <= self.length;
         dates
             .filter(|date| {
-                self.day
-                    .is_none_or(|day| day == date.weekday().to_sunday_zero_offset())
+                let weekday = date.weekday().to_sunday_zero_offset();
+                self.days[usize::from(weekday.unsigned_abs())]
             })
             .filter_map(|date| now.time_zone().to_zoned(date.to_datetime(self.time)).ok())
             .find(|start| start > now || is_open(start))
@@ -99,23 +103,41 @@ pub(crate) fn parse_file(text: &str) -> Result<WindowVariables, InvalidWindowLin
     Ok(variables)
 }
 
-fn parse_start(text: &str) -> Option<(Option<i8>, Time)> {
-    let (day, time) = match text.split_once(char::is_whitespace) {
-        Some((day, time)) => {
-            let number = DAYS
-                .iter()
-                .position(|name| name.eq_ignore_ascii_case(day))?;
-            (i8::try_from(number).ok(), time.trim_start())
-        }
-        None => (None, text),
+fn parse_start(text: &str) -> Option<(Days, Time)> {
+    let (days, time) = match text.rsplit_once(char::is_whitespace) {
+        Some((days, time)) => (parse_days(days)?, time),
+        None => ([true; 7], text),
     };
-    // locksmith ignores what follows the minutes, and so would take 4:00pm for the morning.
+
+    // Refuse text after the minutes. locksmith ignores it, and so would take 4:00pm for the morning.
     let (hour, minute) = time.split_once(':')?;
     let minute = minute.strip_suffix(":00").unwrap_or(minute);
-    Some((
-        day,
-        Time::new(hour.parse().ok()?, minute.parse().ok()?, 0, 0).ok()?,
-    ))
+    let time = Time::new(hour.parse().ok()?, minute.parse().ok()?, 0, 0).ok()?;
+    Some((days, time))
+}
+
+/// Parses a list of days and ranges, such as `Mon-Wed,Sat`. A range may also have systemd's form `Mon..Wed`, and may span
+/// the weekend.
+fn parse_days(text: &str) -> Option<Days> {
+    let to_number = |name: &str| {
+        DAYS.iter()
+            .position(|day| day.eq_ignore_ascii_case(name.trim()))
+    };
+
+    let mut days = Days::default();
+    for item in text.split(',') {
+        let range = item.split_once("..").or_else(|| item.split_once('-'));
+        let (first, last) = range.unwrap_or((item, item));
+        let mut day = to_number(first)?;
+        let last = to_number(last)?;
+
+        days[day] = true;
+        while day != last {
+            day = (day + 1) % DAYS.len();
+            days[day] = true;
+        }
+    }
+    Some(days)
 }
 
 #[cfg(test)]
@@ -135,6 +157,33 @@ mod tests {
             ("Thu 04:00", "1h", "01-01T04:00+01", None),
             ("THU  4:0", "1h", "01-01T05:00+01", None),
             ("Thu 04:00", "1h", "01-01T05:01+01", Some("01-08T04:00+01")),
+            // Several days.
+            (
+                "Mon-Fri 2:00",
+                "1h",
+                "01-01T03:01+01",
+                Some("01-02T02:00+01"),
+            ),
+            (
+                "Mon..Fri 2:00",
+                "1h",
+                "01-03T02:30+01",
+                Some("01-05T02:00+01"),
+            ),
+            ("Mon-Fri 23:00", "2h", "01-03T00:30+01", None),
+            ("Sat-Mon 2:00", "1h", "01-04T02:30+01", None),
+            (
+                "Sat-Mon 2:00",
+                "1h",
+                "01-05T03:30+01",
+                Some("01-10T02:00+01"),
+            ),
+            (
+                "tue, Thu-Fri 2:00",
+                "1h",
+                "01-02T04:00+01",
+                Some("01-06T02:00+01"),
+            ),
             // Midnight, and both ends of a week.
             ("23:30:00", "1h", "01-01T00:29+01", None),
             ("23:30", "1h", "01-01T00:31+01", Some("01-01T23:30+01")),
@@ -170,6 +219,10 @@ mod tests {
             "4",
             "Thu",
             "Today 4:00",
+            "Mon- 4:00",
+            "Mon,,Fri 4:00",
+            "Mon Fri 4:00",
+            "Mon-Wed-Fri 4:00",
             "4:00pm",
             "Thu 4:00 # UTC",
         ] {

@@ -41,7 +41,7 @@ pub(super) fn command() -> Command {
         )
         .args([
             args::switch("force", "Reboot also if the cluster has fewer than three voters, and so becomes unavailable."),
-            args::option("window-start", "TIME", "Local time at which the reboot window opens, as 04:00 or 'Thu 04:00' (default: always open).")
+            args::option("window-start", "TIME", "Local time at which the reboot window opens, as 04:00, 'Thu 04:00' or 'Mon-Fri 04:00' (default: always open).")
                 .env(START_VARIABLE),
             args::option("window-length", "DURATION", "Length of the reboot window, with a unit, as 1h30m.").env(LENGTH_VARIABLE),
             args::option("window-file", "FILE", "File that overrides the two variables of the window, as /etc/etcd/reboot.conf.")

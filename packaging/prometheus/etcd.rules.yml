@@ -1,10 +1,19 @@
-# Alerts for etcd. The job of the members is called etcd in the configuration of Prometheus. `action` says what to do;
-# `etcdctl doctor` on the host of a member says more.
+# Alerts for oxetcd. The annotation `action` says what to do, and `etcdctl doctor` on a member says more.
+#
+# Give the members of each cluster a job of their own. Metrics that other programs have too count only for the targets of
+# oxetcd:member:up, so the rules can share a Prometheus with other clusters and services.
 groups:
   - name: etcd
     rules:
+      # A target is a member if its metrics have said so within a week. A target of the job `etcd` also counts while
+      # nothing is known of it, because a member may have been down for longer, or since Prometheus started.
+      - record: oxetcd:member:up
+        expr: >-
+          up and on (job, instance) last_over_time(oxetcd_member_info[7d])
+          or up{job="etcd"} unless on (job, instance) last_over_time(etcd_server_go_version[7d])
+
       - alert: EtcdMemberDown
-        expr: up{job="etcd"} == 0
+        expr: oxetcd:member:up == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -13,8 +22,8 @@ groups:
 
       - alert: EtcdNoTolerance
         expr: >-
-          count(up{job="etcd"} == 1) <= floor(count(up{job="etcd"}) / 2) + 1
-          and count(up{job="etcd"} == 1) < count(up{job="etcd"})
+          count by (job) (oxetcd:member:up == 1) <= floor(count by (job) (oxetcd:member:up) / 2) + 1
+          and count by (job) (oxetcd:member:up == 1) < count by (job) (oxetcd:member:up)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -22,7 +31,7 @@ groups:
           action: "Start the members that are down, or replace them now."
 
       - alert: EtcdNoLeader
-        expr: etcd_server_has_leader == 0
+        expr: etcd_server_has_leader == 0 and on (job, instance) oxetcd:member:up
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -45,7 +54,7 @@ groups:
           action: "Delete keys, compact old v3 revisions, or raise -quota-backend-bytes on all members."
 
       - alert: EtcdLeaderChanges
-        expr: increase(etcd_server_leader_changes_seen_total[15m]) > 3
+        expr: increase(etcd_server_leader_changes_seen_total[15m]) > 3 and on (job, instance) oxetcd:member:up
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} saw {{ $value | humanize }} new leaders in 15 minutes."
@@ -59,7 +68,7 @@ groups:
           action: "Check the disk (dmesg, smartctl) and what else writes to it. Stop the member if it does not recover."
 
       - alert: EtcdSlowDisk
-        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
+        expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1 and on (job, instance) oxetcd:member:up
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -75,7 +84,7 @@ groups:
           action: "Make room, or move the data directory to a larger disk."
 
       - alert: EtcdWritesFail
-        expr: rate(etcd_server_proposals_failed_total[5m]) > 0
+        expr: rate(etcd_server_proposals_failed_total[5m]) > 0 and on (job, instance) oxetcd:member:up
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -84,10 +93,11 @@ groups:
 
       - alert: EtcdErrors
         expr: >-
-          sum by (instance) (rate(etcd_http_failed_total{code=~"5.."}[5m]))
-          / sum by (instance) (rate(etcd_http_received_total[5m])) > 0.01
-          or sum by (instance) (rate(grpc_server_handled_total{grpc_code=~"Unavailable|DataLoss"}[5m]))
-          / sum by (instance) (rate(grpc_server_started_total[5m])) > 0.01
+          (sum by (job, instance) (rate(etcd_http_failed_total{code=~"5.."}[5m]))
+          / sum by (job, instance) (rate(etcd_http_received_total[5m])) > 0.01
+          or sum by (job, instance) (rate(grpc_server_handled_total{grpc_code=~"Unavailable|DataLoss"}[5m]))
+          / sum by (job, instance) (rate(grpc_server_started_total[5m])) > 0.01)
+          and on (job, instance) oxetcd:member:up
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -96,7 +106,9 @@ groups:
 
       - alert: EtcdBehind
         expr: >-
-          scalar(max(etcd_server_proposals_applied_total)) - etcd_server_proposals_applied_total > 10000
+          max by (job) (etcd_server_proposals_applied_total and on (job, instance) oxetcd:member:up)
+          - on (job) group_right () etcd_server_proposals_applied_total > 10000
+          and on (job, instance) oxetcd:member:up
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -115,7 +127,7 @@ groups:
         expr: >-
           10 * rate(etcd_network_peer_round_trip_time_seconds_sum[5m])
           / rate(etcd_network_peer_round_trip_time_seconds_count[5m])
-          > on (instance) group_left () oxetcd_election_timeout_seconds
+          > on (job, instance) group_left () oxetcd_election_timeout_seconds
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -130,7 +142,7 @@ groups:
           action: "Renew it, then on one member at a time: systemctl restart etcd."
 
       - alert: EtcdDescriptors
-        expr: process_open_fds{job="etcd"} / process_max_fds{job="etcd"} > 0.8
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) oxetcd:member:up
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -298,7 +298,7 @@ mod tests {
         let rules = rules["groups"][0]["rules"].as_sequence().expect("a list");
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let mut count = 0;
-        for rule in rules {
+        for rule in rules.iter().filter(|rule| rule.get("alert").is_some()) {
             let expression = rule["expr"].as_str().expect("an expression");
             let words = expression.split(|c| !is_part(c));
             for word in words.filter(|word| {

@@ -23,7 +23,8 @@ tests:
   - name: EtcdNoLeader
     interval: 15s
     input_series:
-      - {series: 'etcd_server_has_leader{instance="n1"}', values: 0x40}
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="n1"}', values: 0x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdNoLeader", alertstate="firing"})
         eval_time: 10m
@@ -31,7 +32,7 @@ tests:
   - name: EtcdAlarm
     interval: 15s
     input_series:
-      - {series: 'oxetcd_alarm{instance="n1",alarm="CORRUPT"}', values: 1x40}
+      - {series: 'oxetcd_alarm{job="etcd",instance="n1",alarm="CORRUPT"}', values: 1x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdAlarm", alertstate="firing"})
         eval_time: 10m
@@ -39,7 +40,8 @@ tests:
   - name: EtcdLeaderChanges
     interval: 15s
     input_series:
-      - {series: 'etcd_server_leader_changes_seen_total{instance="n1"}', values: 1+1x40}
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'etcd_server_leader_changes_seen_total{job="etcd",instance="n1"}', values: 1+1x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdLeaderChanges", alertstate="firing"})
         eval_time: 10m
@@ -47,7 +49,7 @@ tests:
   - name: EtcdStuckDisk
     interval: 15s
     input_series:
-      - {series: 'oxetcd_wal_unsynced_seconds{instance="n1"}', values: 3x40}
+      - {series: 'oxetcd_wal_unsynced_seconds{job="etcd",instance="n1"}', values: 3x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdStuckDisk", alertstate="firing"})
         eval_time: 10m
@@ -55,9 +57,10 @@ tests:
   - name: EtcdSlowDisk
     interval: 15s
     input_series:
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="n1",le="0.064"}', values: 0x40}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="n1",le="0.256"}', values: 0+9x40}
-      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{instance="n1",le="+Inf"}', values: 0+9x40}
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd",instance="n1",le="0.064"}', values: 0x40}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd",instance="n1",le="0.256"}', values: 0+9x40}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd",instance="n1",le="+Inf"}', values: 0+9x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdSlowDisk", alertstate="firing"})
         eval_time: 10m
@@ -65,8 +68,8 @@ tests:
   - name: EtcdDiskFilling
     interval: 15s
     input_series:
-      - {series: 'oxetcd_disk_free_bytes{instance="n1"}', values: 1x40}
-      - {series: 'oxetcd_disk_size_bytes{instance="n1"}', values: 100x40}
+      - {series: 'oxetcd_disk_free_bytes{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'oxetcd_disk_size_bytes{job="etcd",instance="n1"}', values: 100x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdDiskFilling", alertstate="firing"})
         eval_time: 10m
@@ -74,7 +77,8 @@ tests:
   - name: EtcdWritesFail
     interval: 15s
     input_series:
-      - {series: 'etcd_server_proposals_failed_total{instance="n1"}', values: 0+1x40}
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'etcd_server_proposals_failed_total{job="etcd",instance="n1"}', values: 0+1x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdWritesFail", alertstate="firing"})
         eval_time: 10m
@@ -82,10 +86,12 @@ tests:
   - name: EtcdErrors
     interval: 15s
     input_series:
-      - {series: 'etcd_http_failed_total{instance="n1",method="PUT",code="503"}', values: 0+1x40}
-      - {series: 'etcd_http_received_total{instance="n1",method="PUT"}', values: 0+2x40}
-      - {series: 'grpc_server_handled_total{instance="n2",grpc_code="Unavailable"}', values: 0+1x40}
-      - {series: 'grpc_server_started_total{instance="n2"}', values: 0+2x40}
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'up{job="etcd",instance="n2"}', values: 1x40}
+      - {series: 'etcd_http_failed_total{job="etcd",instance="n1",method="PUT",code="503"}', values: 0+1x40}
+      - {series: 'etcd_http_received_total{job="etcd",instance="n1",method="PUT"}', values: 0+2x40}
+      - {series: 'grpc_server_handled_total{job="etcd",instance="n2",grpc_code="Unavailable"}', values: 0+1x40}
+      - {series: 'grpc_server_started_total{job="etcd",instance="n2"}', values: 0+2x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdErrors", alertstate="firing"})
         eval_time: 10m
@@ -93,8 +99,10 @@ tests:
   - name: EtcdBehind
     interval: 15s
     input_series:
-      - {series: 'etcd_server_proposals_applied_total{instance="n1"}', values: 7x40}
-      - {series: 'etcd_server_proposals_applied_total{instance="n2"}', values: 20000x40}
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'up{job="etcd",instance="n2"}', values: 1x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="n1"}', values: 7x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="n2"}', values: 20000x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdBehind", alertstate="firing"})
         eval_time: 10m
@@ -102,7 +110,7 @@ tests:
   - name: EtcdExpiryLate
     interval: 15s
     input_series:
-      - {series: 'oxetcd_store_expiry_lag_seconds{instance="n1"}', values: 60x40}
+      - {series: 'oxetcd_store_expiry_lag_seconds{job="etcd",instance="n1"}', values: 60x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdExpiryLate", alertstate="firing"})
         eval_time: 10m
@@ -110,9 +118,9 @@ tests:
   - name: EtcdSlowNetwork
     interval: 15s
     input_series:
-      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{instance="n1",To="n2"}', values: 0+5x40}
-      - {series: 'etcd_network_peer_round_trip_time_seconds_count{instance="n1",To="n2"}', values: 0+50x40}
-      - {series: 'oxetcd_election_timeout_seconds{instance="n1"}', values: 0.4x40}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{job="etcd",instance="n1",To="n2"}', values: 0+5x40}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{job="etcd",instance="n1",To="n2"}', values: 0+50x40}
+      - {series: 'oxetcd_election_timeout_seconds{job="etcd",instance="n1"}', values: 0.4x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdSlowNetwork", alertstate="firing"})
         eval_time: 10m
@@ -120,7 +128,7 @@ tests:
   - name: EtcdCertificateExpires
     interval: 15s
     input_series:
-      - {series: 'oxetcd_certificate_expiry_timestamp_seconds{instance="n1",port="client"}', values: 86400x40}
+      - {series: 'oxetcd_certificate_expiry_timestamp_seconds{job="etcd",instance="n1",port="client"}', values: 86400x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdCertificateExpires", alertstate="firing"})
         eval_time: 10m
@@ -128,6 +136,7 @@ tests:
   - name: EtcdDescriptors
     interval: 15s
     input_series:
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
       - {series: 'process_open_fds{job="etcd",instance="n1"}', values: 900x40}
       - {series: 'process_max_fds{job="etcd",instance="n1"}', values: 1024x40}
     promql_expr_test:
@@ -137,7 +146,7 @@ tests:
   - name: EtcdClientsRefused
     interval: 15s
     input_series:
-      - {series: 'oxetcd_limit_refused_total{instance="n1",port="client",resource="watches"}', values: 0+1x40}
+      - {series: 'oxetcd_limit_refused_total{job="etcd",instance="n1",port="client",resource="watches"}', values: 0+1x40}
     promql_expr_test:
       - expr: count(ALERTS{alertname="EtcdClientsRefused", alertstate="firing"})
         eval_time: 10m
@@ -191,29 +200,75 @@ tests:
     interval: 15s
     input_series:
       - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
-      - {series: 'etcd_server_has_leader{instance="n1"}', values: 1x40}
-      - {series: 'oxetcd_alarm{instance="n1",alarm="CORRUPT"}', values: 0x40}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="n1"}', values: 1x40}
-      - {series: 'oxetcd_wal_unsynced_seconds{instance="n1"}', values: 0x40}
-      - {series: 'oxetcd_wal_longest_write_seconds{instance="n1"}', values: 0.01x40}
-      - {series: 'etcd_server_proposals_failed_total{instance="n1"}', values: 0x40}
-      - {series: 'etcd_server_proposals_applied_total{instance="n1"}', values: 7+9x40}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'oxetcd_alarm{job="etcd",instance="n1",alarm="CORRUPT"}', values: 0x40}
+      - {series: 'etcd_server_leader_changes_seen_total{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'oxetcd_wal_unsynced_seconds{job="etcd",instance="n1"}', values: 0x40}
+      - {series: 'oxetcd_wal_longest_write_seconds{job="etcd",instance="n1"}', values: 0.01x40}
+      - {series: 'etcd_server_proposals_failed_total{job="etcd",instance="n1"}', values: 0x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="n1"}', values: 7+9x40}
       - {series: 'up{job="etcd",instance="n2"}', values: 1x40}
-      - {series: 'etcd_server_has_leader{instance="n2"}', values: 1x40}
-      - {series: 'oxetcd_alarm{instance="n2",alarm="CORRUPT"}', values: 0x40}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="n2"}', values: 1x40}
-      - {series: 'oxetcd_wal_unsynced_seconds{instance="n2"}', values: 0x40}
-      - {series: 'oxetcd_wal_longest_write_seconds{instance="n2"}', values: 0.01x40}
-      - {series: 'etcd_server_proposals_failed_total{instance="n2"}', values: 0x40}
-      - {series: 'etcd_server_proposals_applied_total{instance="n2"}', values: 7+9x40}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="n2"}', values: 1x40}
+      - {series: 'oxetcd_alarm{job="etcd",instance="n2",alarm="CORRUPT"}', values: 0x40}
+      - {series: 'etcd_server_leader_changes_seen_total{job="etcd",instance="n2"}', values: 1x40}
+      - {series: 'oxetcd_wal_unsynced_seconds{job="etcd",instance="n2"}', values: 0x40}
+      - {series: 'oxetcd_wal_longest_write_seconds{job="etcd",instance="n2"}', values: 0.01x40}
+      - {series: 'etcd_server_proposals_failed_total{job="etcd",instance="n2"}', values: 0x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="n2"}', values: 7+9x40}
       - {series: 'up{job="etcd",instance="n3"}', values: 1x40}
-      - {series: 'etcd_server_has_leader{instance="n3"}', values: 1x40}
-      - {series: 'oxetcd_alarm{instance="n3",alarm="CORRUPT"}', values: 0x40}
-      - {series: 'etcd_server_leader_changes_seen_total{instance="n3"}', values: 1x40}
-      - {series: 'oxetcd_wal_unsynced_seconds{instance="n3"}', values: 0x40}
-      - {series: 'oxetcd_wal_longest_write_seconds{instance="n3"}', values: 0.01x40}
-      - {series: 'etcd_server_proposals_failed_total{instance="n3"}', values: 0x40}
-      - {series: 'etcd_server_proposals_applied_total{instance="n3"}', values: 7+9x40}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="n3"}', values: 1x40}
+      - {series: 'oxetcd_alarm{job="etcd",instance="n3",alarm="CORRUPT"}', values: 0x40}
+      - {series: 'etcd_server_leader_changes_seen_total{job="etcd",instance="n3"}', values: 1x40}
+      - {series: 'oxetcd_wal_unsynced_seconds{job="etcd",instance="n3"}', values: 0x40}
+      - {series: 'oxetcd_wal_longest_write_seconds{job="etcd",instance="n3"}', values: 0.01x40}
+      - {series: 'etcd_server_proposals_failed_total{job="etcd",instance="n3"}', values: 0x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="n3"}', values: 7+9x40}
     promql_expr_test:
       - expr: count(ALERTS)
         eval_time: 10m
+  - name: other clusters and services in the same Prometheus cause no alert
+    interval: 15s
+    input_series:
+      # Two healthy clusters of oxetcd.
+      - {series: 'up{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'oxetcd_member_info{job="etcd",instance="n1"}', values: 1x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="n1"}', values: 7x40}
+      - {series: 'up{job="staging",instance="s1"}', values: 1x40}
+      - {series: 'oxetcd_member_info{job="staging",instance="s1"}', values: 1x40}
+      - {series: 'etcd_server_proposals_applied_total{job="staging",instance="s1"}', values: 12007x40}
+      # A failing cluster of upstream's etcd, even in the same job.
+      - {series: 'up{job="etcd",instance="k1"}', values: 1x40}
+      - {series: 'etcd_server_go_version{job="etcd",instance="k1"}', values: 1x40}
+      - {series: 'etcd_server_has_leader{job="etcd",instance="k1"}', values: 0x40}
+      - {series: 'etcd_server_proposals_applied_total{job="etcd",instance="k1"}', values: 90000x40}
+      - {series: 'etcd_server_proposals_failed_total{job="etcd",instance="k1"}', values: 0+1x40}
+      - {series: 'etcd_server_leader_changes_seen_total{job="etcd",instance="k1"}', values: 0+1x40}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd",instance="k1",le="0.256"}', values: 0+9x40}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd",instance="k1",le="+Inf"}', values: 0+9x40}
+      - {series: 'up{job="etcd",instance="k2"}', values: 1 0x39}
+      - {series: 'etcd_server_go_version{job="etcd",instance="k2"}', values: 1 stale}
+      # A failing gRPC service.
+      - {series: 'up{job="shop",instance="g1"}', values: 1x40}
+      - {series: 'grpc_server_handled_total{job="shop",instance="g1",grpc_code="Unavailable"}', values: 0+1x40}
+      - {series: 'grpc_server_started_total{job="shop",instance="g1"}', values: 0+2x40}
+      - {series: 'process_open_fds{job="shop",instance="g1"}', values: 900x40}
+      - {series: 'process_max_fds{job="shop",instance="g1"}', values: 1024x40}
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples: []
+  - name: the members of a job with another name have alerts
+    interval: 15s
+    input_series:
+      - {series: 'up{job="staging",instance="s1"}', values: 1x40}
+      - {series: 'oxetcd_member_info{job="staging",instance="s1"}', values: 1x40}
+      - {series: 'etcd_server_has_leader{job="staging",instance="s1"}', values: 0x40}
+      - {series: 'up{job="staging",instance="s2"}', values: 1 0x39}
+      - {series: 'oxetcd_member_info{job="staging",instance="s2"}', values: 1 stale}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="EtcdNoLeader", instance="s1"}', value: 1}
+          - {labels: '{alertname="EtcdMemberDown", instance="s2"}', value: 1}
+          - {labels: '{alertname="EtcdNoTolerance"}', value: 1}

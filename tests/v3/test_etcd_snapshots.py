@@ -219,7 +219,7 @@ def test_damaged_and_unknown_databases_change_nothing(database, member, programs
         (seal(database[: 3 * PAGE]), "beyond the end"),
         (seal(patch(patch(database, 64, b"\xff"), PAGE + 64, b"\xff")), "no meta page is valid"),
         (seal(circular), "pages are used twice"),
-        (seal(database.replace(b"clusterVersion3.5", b"clusterVersion3.7")), "'etcdctl downgrade enable 3.6'"),
+        (seal(database.replace(b"clusterVersion3.5", b"clusterVersion3.8")), "'etcdctl downgrade enable 3.7'"),
         (seal(database.replace(b"alarm", b"alien")), 'the bucket "alien"'),
     ]
     ours, file, directory = programs / "etcdctl", folder / "etcd.snap", folder / "restored"

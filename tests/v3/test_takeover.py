@@ -178,7 +178,7 @@ def test_unusable_data_is_refused_with_a_remedy(start_etcd):
     for path, content, text in [
         (database, bytes(len(stored)), "db: a damaged database"),
         (database, stored[:9000], "db: a damaged database"),
-        (database, stored.replace(b"authRoles", b"authRolez"), "not a database of etcd 3.4 to 3.6"),
+        (database, stored.replace(b"authRoles", b"authRolez"), "not a database of etcd 3.4 to 3.7"),
         (database, None, "db is missing"),
         (log, logged.replace(b"/key-10", b"/key-1O"), ".wal: the record at byte"),
         (log, logged[:middle], "the log lacks entries"),

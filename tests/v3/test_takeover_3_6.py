@@ -78,11 +78,11 @@ def test_names_and_learners_are_those_of_etcd(member, name):
 def test_a_later_version_is_refused_before_anything_changes(member, field):
     shutil.copytree(RECORDED / "3.6/member", member.directory / "member")
     database = member.directory / "member/snap/db"
-    database.write_bytes(database.read_bytes().replace(field + b"3.6", field + b"3.7"))
+    database.write_bytes(database.read_bytes().replace(field + b"3.6", field + b"3.8"))
     files = hash_files(member.directory)
     member.cluster.start_ours(member)
     assert member.process.wait(TIMEOUT) == DATA_ERROR
-    assert "'etcdctl downgrade enable 3.6'" in member.cluster.read_our_log(member)
+    assert "'etcdctl downgrade enable 3.7'" in member.cluster.read_our_log(member)
     assert hash_files(member.directory) == files and not (member.directory / "oxetcd").exists()
 
 

@@ -1,4 +1,4 @@
-//! The first start on the data of etcd 3.4 to 3.6: the hosts of etcd's cluster choose a founder, which makes a new cluster of its
+//! The first start on the data of etcd 3.4 to 3.7: the hosts of etcd's cluster choose a founder, which makes a new cluster of its
 //! data, and the others join it by their permits. etcd's files are only read, and each step can be repeated after a crash.
 //!
 //! `election` has the choice, `survey` asks the other hosts, and `record` keeps the state of this one. `names` makes

@@ -45,7 +45,7 @@ pub(super) async fn remove_confirmed(
             .iter()
             .map(|(&key, &value)| (key.to_owned(), value.into()))
             .collect(),
-        file: String::new(),
+        ..WantedKeys::default()
     };
     if let Ok(plan) = client.diff_keys(&wanted).await {
         let different: BTreeSet<&[u8]> = plan.keys.iter().map(|diff| &*diff.key).collect();

@@ -68,7 +68,7 @@ pub(crate) fn command() -> Command {
             Command::new("status")
                 .about("Verify a backup, and print its index, key count and size.")
                 .after_help("Example: etcdctl snapshot status backup.snap")
-                .arg(file("Backup, or snapshot of etcd 3.4 to 3.6.")),
+                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7.")),
             Command::new("restore")
                 .about("Create the data directory of a new cluster from a backup.")
                 .after_help(
@@ -78,7 +78,7 @@ pub(crate) fn command() -> Command {
                      founds a new cluster; others join it with empty directories and -peers.",
                 )
                 .args([
-                    file("Backup, or snapshot of etcd 3.4 to 3.6."),
+                    file("Backup, or snapshot of etcd 3.4 to 3.7."),
                     args::option("data-dir", "DIR", "Data directory to create; it must be empty.")
                         .required(true)
                         .value_parser(value_parser!(PathBuf))

@@ -12,10 +12,12 @@ use super::print::field;
 use super::report::{Report, format_size};
 use super::restore::{invalid, restore};
 use super::{Context, Outcome, describe, subcommand};
+use crate::backup::Backup;
 use crate::ctl::backup::snapshot;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
+use crate::host::stderr;
 use crate::upstream::etcd3;
 
 pub(super) fn command() -> Command {
@@ -37,14 +39,14 @@ pub(super) fn command() -> Command {
         .subcommands([
             describe("snapshot save etcd.snap", "Save a backup from one endpoint.", 1).arg(file("Output file.")),
             describe("snapshot status etcd.snap -w table", "Verify a backup, and print its hash, revision, keys and size.", 1)
-                .arg(file("Backup, or snapshot of etcd 3.4 to 3.6.")),
+                .arg(file("Backup, or snapshot of etcd 3.4 to 3.7.")),
             describe(
                 "snapshot restore etcd.snap --data-dir /var/lib/etcd",
                 "Create the data directory of a member of a new cluster. Restore the same file on each host of --initial-cluster.",
                 1,
             )
             .args([
-                file("Backup, or snapshot of etcd 3.4 to 3.6."),
+                file("Backup, or snapshot of etcd 3.4 to 3.7."),
                 path(args::option("data-dir", "DIR", "Data directory to create (default: NAME.etcd).")),
                 args::option("name", "NAME", "Name of the member (default: that of etcd.service if DIR is its data directory, else default)."),
                 args::option("initial-cluster", "NAME=URL,...", "All members with their peer URLs; needed with --name."),
@@ -131,7 +133,9 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
         entries,
         bytes,
     } = if let Some(file) = open_database(path)? {
-        etcd3::read_totals(file).map_err(invalid(path))?
+        let totals = etcd3::read_totals(&file).map_err(invalid(path))?;
+        warn_unless_restorable(path, &file);
+        totals
     } else {
         let backup = snapshot::inspect(path)?;
         let (summary, v3) = (backup.summary, backup.v3.unwrap_or_default());
@@ -161,6 +165,23 @@ fn read_status(path: &Path) -> Result<Report, Exit> {
         .field("totalSize", bytes);
     let report = Report::rows(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE"], &[row]);
     Ok(report.fields(fields.concat()).json(json))
+}
+
+/// Warns of a database that `snapshot restore` refuses. The exit status stays 0, as that of etcd's command does.
+fn warn_unless_restorable(path: &Path, file: &File) {
+    let reason = match Backup::read_etcd(file) {
+        Ok(_) => return,
+        Err(etcd3::Error::NoChecksum) => match Backup::read_etcd_copy(file) {
+            Ok(_) => String::from("it has no checksum, so a restore needs --skip-hash-check"),
+            Err(error) => error.to_string(),
+        },
+        Err(error) => error.to_string(),
+    };
+
+    stderr::line(format_args!(
+        "warning: 'snapshot restore' refuses {}: {reason}",
+        path.display()
+    ));
 }
 
 fn checksum(path: &Path) -> io::Result<u32> {

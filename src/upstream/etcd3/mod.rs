@@ -1,4 +1,4 @@
-//! The files of etcd 3.4 to 3.6: the database `member/snap/db`, a snapshot, which is that file with its SHA-256, and the
+//! The files of etcd 3.4 to 3.7: the database `member/snap/db`, a snapshot, which is that file with its SHA-256, and the
 //! log. They are only read.
 //!
 //! `bolt` has the format of the database, `buckets` and `access` what etcd keeps in it, `history` the choice of old versions,
@@ -27,7 +27,7 @@ pub(crate) use self::totals::{Totals, read_totals};
 const BLOCK_BYTES: u64 = 512;
 
 /// The latest version of etcd whose data is read.
-pub(crate) const VERSION_MAX: (u32, u32) = (3, 6);
+pub(crate) const VERSION_MAX: (u32, u32) = (3, 7);
 
 /// The state in a database, with the newest part of its history.
 #[derive(Debug)]
@@ -116,15 +116,15 @@ pub(crate) enum Error {
     },
     /// Another version or another program wrote it.
     #[error(
-        "not a database of etcd 3.4 to 3.6: it has {0}; start the etcd that wrote it, and move its keys with 'etcdctl export' \
+        "not a database of etcd 3.4 to 3.7: it has {0}; start the etcd that wrote it, and move its keys with 'etcdctl export' \
          and 'etcdctl import'"
     )]
     Unsupported(String),
     /// It has this version, which is after [`VERSION_MAX`].
     #[error(
-        "the data has the version {0:?}, and etcd 3.6 is the latest that is read; while etcd runs on it, run etcd's own 'etcdctl \
-         downgrade enable 3.6' (from 3.7; downgrade a later one to 3.7 first), wait until 'etcdctl endpoint status' shows the \
-         storage version 3.6 for every member, and then switch or save a new snapshot"
+        "the data has the version {0:?}, and etcd 3.7 is the latest that is read; while etcd runs on it, run etcd's own 'etcdctl \
+         downgrade enable 3.7' (from 3.8; downgrade a later one to 3.8 first), wait until 'etcdctl endpoint status' shows the \
+         storage version 3.7 for every member, and then switch or save a new snapshot"
     )]
     TooNew(String),
 }

@@ -1,4 +1,4 @@
-//! The data directory of a member of etcd 3.4 to 3.6, as etcd would have it after committing its whole log.
+//! The data directory of a member of etcd 3.4 to 3.7, as etcd would have it after committing its whole log.
 
 use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
@@ -509,7 +509,7 @@ fn list_obstacles(tree: &Tree, origin: &Origin, member: u64) -> Vec<String> {
         obstacles.push(etcd3::Error::TooNew(version.to_owned()).to_string());
     } else if tree.version().is_some_and(|version| version < (3, 4)) {
         obstacles.push(format!(
-            "the cluster version is {version:?}, and only 3.4 to 3.6 are taken over; run one of these on every member of etcd, \
+            "the cluster version is {version:?}, and only 3.4 to 3.7 are taken over; run one of these on every member of etcd, \
              or move its keys with 'etcdctl export' and 'etcdctl import'"
         ));
     }

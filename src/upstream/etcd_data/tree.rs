@@ -1,4 +1,4 @@
-//! The v2 store of etcd 0.4 to 3.6: a snapshot, and the changes of the log applied to it. Pure.
+//! The v2 store of etcd 0.4 to 3.7: a snapshot, and the changes of the log applied to it. Pure.
 //!
 //! A change that the server refused is in its log too, so the conditions of each are checked again.
 

@@ -1,7 +1,6 @@
 #cloud-config
 #
-# The load balancer of the fleet in docs/guides/fleet.md, which also fills in the token. nginx follows the web services that
-# the workers announce.
+# The load balancer of the fleet in docs/guides/fleet.md, which also fills in the token. Its service is in site/balancer.yaml.
 
 # The hook retries until nginx is installed.
 packages: [nginx-light]
@@ -17,38 +16,8 @@ write_files:
           proxy: readonly
           peers: [10.0.0.1:4001, 10.0.0.2:4001, 10.0.0.3:4001]
           join-token: "@TOKEN@"
-        exec-watch:
-          # docs/balancers.md explains this hook, and has one for HAProxy.
-          - name: nginx
-            key: /services/web
-            strict: true
-            templates:
-              - dest: /etc/nginx/nginx.conf
-                check: [nginx, -t, -q, -c, "{{path}}"]
-                inline: |
-                  user www-data;
-                  pid /run/nginx.pid;
-                  events {}
-                  http {
-                    include /etc/nginx/conf.d/*.conf;
-                    upstream web {
-                      {%- for service in ls('/services/web') if service.value is address %}
-                      server {{ service.value }};
-                      {%- else %}
-                      {{ fail('no backend is announced; keeping the last list') }}
-                      {%- endfor %}
-                    }
-                    server {
-                      listen 80;
-                      location / {
-                        proxy_pass http://web;
-                        proxy_connect_timeout 1s;
-                      }
-                    }
-                  }
-            command: [systemctl, reload-or-restart, nginx]
-            # Keep this short, because each restart of a backend waits for this hook.
-            wait: {min: 1, max: 1}
+        # The groups of this host.
+        hooks-from: [/hooks/balancer]
         units:
           - name: etcd.service
             command: start

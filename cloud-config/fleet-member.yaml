@@ -17,14 +17,17 @@ write_files:
           metrics-addr: $private_ipv4:2381
           tls: managed
           secret: "@SECRET@"
+        # The groups of this host. A member stores every secret, so give it services only if you have too few hosts.
+        hooks-from: []
         # The roles of hosts and clients. They are created once; later, use etcdctl role.
         # ${host} is the name of the calling host, so no worker can change the service of another.
         etcd-roles:
           worker:
-            read: [/config/web/*, /secrets/web/*, /services/*]
+            read: [/hooks/*, /system/*, /config/web/*, /secrets/web/*, /services/*]
             write: ["/services/web/${host}", /locks/*, /coreos.com/updateengine/rebootlock/*]
-          balancer: {read: [/services/*]}
-          ci: {write: [/config/web/*]}
+          balancer: {read: [/hooks/balancer/*, /system/balancer/*, /services/*]}
+          # Whoever may write /hooks or /system is root on the hosts, so CI only reads them.
+          ci: {read: [/hooks/*, /system/*], write: [/config/web/*]}
         # After an update that asks for it, the hosts reboot in turn, within this window.
         locksmith: {window-start: "Thu 04:00", window-length: 1h}
         units:

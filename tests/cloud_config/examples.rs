@@ -29,7 +29,7 @@ fn all_examples_are_valid() {
             .expect("a name")
             .to_string_lossy()
             .into_owned();
-        if !name.ends_with(".yaml") || name == "site.yaml" {
+        if !name.ends_with(".yaml") {
             continue;
         }
         seen += 1;

@@ -112,7 +112,12 @@ fn texts() -> Vec<Vec<u8>> {
         let inputs = cases.iter().filter_map(|case| case["input"].as_str());
         texts.extend(inputs.map(|input| input.as_bytes().to_vec()));
     }
-    for folder in ["cloud-config", "tests/fuzz/seeds"] {
+    for folder in [
+        "cloud-config",
+        "cloud-config/site",
+        "cloud-config/site/web",
+        "tests/fuzz/seeds",
+    ] {
         let read = |path| std::fs::read(path).expect("a file");
         texts.extend(files(&root.join(folder)).into_iter().map(read));
     }
@@ -123,6 +128,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("a folder");
     let mut files: Vec<PathBuf> = entries
         .map(|entry| entry.expect("an entry").path())
+        .filter(|path| path.is_file())
         .collect();
     files.sort();
     files

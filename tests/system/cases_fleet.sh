@@ -25,7 +25,7 @@ fleet_make_disks() {
   work=$(host_disk h1)/root/fleet
   HOME=/root chroot "$(host_disk h1)" sh -ec "$(guide_text fleet/copy)"
   sed -i "s/10\.0\.0\./$HOSTS_NET.1/g
-    s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$work"/fleet-*.yaml
+    s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$work"/{fleet-*.yaml,site/job/job.sh.j2}
   chroot "$(host_disk h1)" sh -ec "cd /root/fleet; $1" >/dev/null
   mkdir "$(fleet_shared)"
   for role in "${@:2}"; do
@@ -33,6 +33,14 @@ fleet_make_disks() {
     rm "$(host_disk "h$number")/etc/credstore/etcd.peer-secret"
     seed "h$number" <"$work/$role.user-data"
     [ "$role" != worker ] || mount --bind --mkdir "$(fleet_shared)" "$(host_disk "h$number")/shared"
+  done
+}
+
+# fleet_has_groups HOST...: whether these hosts have told every member from which prefixes they take hooks.
+fleet_has_groups() {
+  local host member
+  for host; do
+    for member in h1 h2 h3; do host_run "$member" etcdctl host show "$host" | grep /hooks/ || return 1; done
   done
 }
 

@@ -65,6 +65,7 @@ case_reboot() {
   boots=$(fleet_shared)/boots
   for host in "${hosts[@]}"; do reboot_add_witness "$host" && host_start "$host"; done
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
+  within 120 fleet_has_groups h4 h5
   guide h1 fleet/configure >/dev/null
   within 120 reboot_announces h4 h5
   host_run h1 etcdctl rollout wait /config/web --timeout 120s >/dev/null

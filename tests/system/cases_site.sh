@@ -46,10 +46,11 @@ site_count_down() {
   awk '{ down[$1] = $2 == "down"; now = down["h4"] + down["h5"]; if (now > most) most = now } END { print most + 0 }' "$(site_log)"
 }
 
-site_has_registrations() { [ "$(host_run h1 etcdctl -o json rollout status | grep -o '"hasTurn"' | wc -l)" = "$1" ]; }
+# site_has_registrations COUNT: whether that many hooks take part in the rollouts of the web service.
+site_has_registrations() { [ "$(host_run h1 etcdctl -o json rollout status /config/web | grep -o '"hasTurn"' | wc -l)" = "$1" ]; }
 
-# site_list_hooks STATE: print the hosts whose hook `app` reports this state, as h3 lists them. A note has the rollout's record.
-site_list_hooks() { host_run h3 etcdctl host list | grep -P "(?<!rollout )app: $1" | cut -d ' ' -f 1; }
+# site_list_hooks STATE: print the hosts whose hook `web` reports this state, as h3 lists them. A note has the rollout's record.
+site_list_hooks() { host_run h3 etcdctl host list | grep -P "(?<!rollout )web: $1" | cut -d ' ' -f 1; }
 site_has_hooks() { [ "$(site_list_hooks "$1" | wc -l)" = "$2" ]; }
 
 # site_doctor_finds PATTERN: whether doctor fails, with such a line.
@@ -68,15 +69,14 @@ site_page() { host_run h6 curl -fsS -m 10 http://127.0.0.1/ | cut -d ' ' -f 2-; 
 # site_serves PATTERN HOST...: whether nginx gets such a page from exactly these backends.
 site_serves() { fleet_serves "${@:2}" && [ "$(host_run h6 curl -s -m 3 'http://127.0.0.1/?[1-4]' | grep -c "$1$")" = 4 ]; }
 
-# site_make_laptop: move the directory of the user-data to h6, and let it log in to the other hosts.
+# site_make_laptop HOST...: let h6 log in to these hosts, and prepare the variables of its clients.
 site_make_laptop() {
   local host home
   home=$(host_disk h6)/root
-  mv "$(host_disk h1)/root/fleet" "$home"
   chroot "$(host_disk h6)" sh -c 'mkdir -p /root/.ssh; ssh-keygen -q -t ed25519 -N "" -f /root/.ssh/id_ed25519'
   # The default key exchange takes ten times the CPU.
   printf '%s\n' 'StrictHostKeyChecking accept-new' 'LogLevel ERROR' 'KexAlgorithms curve25519-sha256' >"$home/.ssh/config"
-  for host in h1 h2 h3 h4 h5; do
+  for host; do
     command install -D -m 600 "$home/.ssh/id_ed25519.pub" "$(host_disk "$host")/root/.ssh/authorized_keys"
   done
   { guide_text fleet/variables; echo 'cd ~/fleet/site'; } >"$home/alice.env"
@@ -90,8 +90,20 @@ site_guide() { GUIDE_SETUP=". ~/$1.env" guide h6 "${@:2}"; }
 site_as() { host_run h6 bash -ec ". ~/$1.env; $2"; }
 site_ci() { site_as ci "$1"; }
 site_edit() { sed -i "$2" "$(host_disk h6)/root/fleet/site/$1"; }
-site_greet() { site_edit site.yaml "s/greeting: .*/greeting: $1/"; }
-site_apply() { site_ci "etcdctl apply site.yaml --wait --timeout 240s $*"; }
+site_greet() { site_edit values.yaml "s/greeting: .*/greeting: $1/"; }
+site_apply() { site_ci "etcdctl apply values.yaml --wait --timeout 240s $*"; }
+site_apply_workers() { site_as alice 'etcdctl apply workers.yaml --wait --timeout 240s --undo-on-failure'; }
+
+# site_edit_hook SCRIPT, site_restore_hook: change the hook of the web service with sed, and change it back.
+site_edit_hook() {
+  site_edit web/hook.yaml "$1"
+  site_apply_workers >/dev/null
+}
+
+site_restore_hook() {
+  cp cloud-config/site/web/hook.yaml "$(host_disk h6)/root/fleet/site/web"
+  site_apply_workers >/dev/null
+}
 
 # site_browse HOST FRAGMENT SELECTOR TEXT...: wait until the console of a member shows these texts to a new administrator.
 site_browse() {
@@ -143,7 +155,9 @@ site_check_no_outage() {
   site_check_requests
 }
 
-site_check_requests() { ! grep -m 10 -v '^[^ ]* 200 ' "$(site_requests)" || fail "requests have failed"; }
+# site_check_load FILE: check that no request in the output of load.py has failed.
+site_check_load() { ! grep -m 10 -v '^[^ ]* 200 ' "$1" || fail "requests have failed"; }
+site_check_requests() { site_check_load "$(site_requests)"; }
 
 # site_poll: try to write and to read at both ports of each member, without a certificate, and print each status.
 site_poll() {
@@ -163,7 +177,8 @@ case_site() {
   is 3 grep -c . <<<"$commands"
   commands+=$'\n'$(guide_text fleet/user-data)
   fleet_make_disks "$commands" member member member worker worker balancer
-  site_make_laptop
+  mv "$(host_disk h1)/root/fleet" "$(host_disk h6)/root"
+  site_make_laptop h1 h2 h3 h4 h5
   # As Debian's package leaves it.
   systemctl --root "$(host_disk h6)" enable --quiet nginx 2>/dev/null
   command install -m 666 /dev/null "$(site_log)"
@@ -182,11 +197,11 @@ case_site() {
     within 30 grep -q "^403 https://$(host_address "$host"):4001/" "$polls"
   done
   kill "$poller"
-  within 60 site_has_hooks "" 2
+  within 60 fleet_has_groups h4 h5 h6
   within 60 guide h6 fleet/hosts
-  within 60 site_keeps_last_list
   guide h6 fleet/laptop >/dev/null
   site_guide alice fleet/configure >/dev/null
+  site_guide alice fleet/balancer >/dev/null
   site_guide alice changing-configuration/ci >/dev/null
   within 120 site_serves "says hello" h4 h5
   site_apply -m Unchanged >/dev/null

@@ -22,15 +22,15 @@ scenario_site_apply() {
   says "$(cat "$said")" '^change [0-9]+: 2 changed' '^h4: applied' '^h5: applied'
   is 1 site_count_down
   is 2 bash -c "cut -d ' ' -f 4- '$(site_requests)' | sort -u | wc -l"
-  is "" site_ci 'etcdctl diff site.yaml'
+  is "" site_ci 'etcdctl diff values.yaml'
 }
 
 # A greeting for one host changes the files of no other.
 scenario_site_canary() {
   site_guide alice changing-configuration/canary >/dev/null
   cp -r "$(host_disk h4)/root/site" "$(host_disk h5)/root"
-  says "$(print_failure 6 host_run h5 etcdctl diff /root/site/site.yaml --render)" 'web.env would not change'
-  site_edit site.yaml /howdy/d
+  says "$(print_failure 6 host_run h5 etcdctl diff /root/site/values.yaml --render)" 'web.env would not change'
+  site_edit values.yaml /howdy/d
 }
 
 # site_add_second_hook: give both backends another hook that restarts the web service, and wait for its first run.
@@ -70,7 +70,7 @@ scenario_site_two_hooks() {
   local host new=new$RANDOM
   site_has_registrations 4 || site_add_second_hook
   site_greet "$new"
-  site_edit site.yaml "/tls.cert:/d; /greeting:/a\\    tls/cert: $new"
+  site_edit values.yaml "/tls.cert:/d; /greeting:/a\\    tls/cert: $new"
   site_start_load
   site_apply >/dev/null
   site_check_no_outage "$new"
@@ -97,7 +97,7 @@ scenario_site_drained_rollout() {
   site_start_load
   host_run h1 etcdctl host drain h5 >/dev/null
   site_greet "$new"
-  site_ci 'etcdctl apply site.yaml' >/dev/null
+  site_ci 'etcdctl apply values.yaml' >/dev/null
   within 60 site_has_hooks "waiting for its turn.*h5" 1
   says "$(host_run h2 etcdctl rollout status)" 'etcdctl host resume h5'
   is "" cat "$(site_log)"
@@ -173,7 +173,7 @@ scenario_site_bad_value() {
   is $'LISTEN=0.0.0.0\nLISTEN=0.0.0.0' grep -h LISTEN "$HOSTS_STATE"/h[45]/root/etc/web.env
   id=$(sed -n 's/.*history --show //p' <<<"$said")
   site_guide alice changing-configuration/undo "15=$id" >/dev/null
-  is "" site_ci 'etcdctl diff site.yaml'
+  is "" site_ci 'etcdctl diff values.yaml'
   site_check_one_failed "$said" "$before"
   site_check_requests
 }
@@ -196,7 +196,7 @@ scenario_site_bad_template() {
   before=$(site_page)
   site_start_load
   said=$(site_guide ci changing-configuration/bad-template "Rename a variable=$message")
-  is "" site_ci 'etcdctl diff site.yaml'
+  is "" site_ci 'etcdctl diff values.yaml'
   read -r bad undo < <(sed -n 's/^change \([0-9]*\):.*/\1/p' <<<"$said" | xargs)
   says "$(host_run h3 etcdctl history /config/web)" "^$bad .* ci .*web.env .*$message" "^$undo .* ci .*web.env .*$bad"
   says "$(host_run h2 etcdctl history --show "$bad")" '-PAGE=' '\+PAEG='
@@ -208,15 +208,15 @@ scenario_site_bad_template() {
 
 # The same measurement finds the outage if the hook takes no turns.
 scenario_site_without_turns() {
-  local host hook=/etc/etcd/hooks.d/app.yaml new=new$RANDOM
+  local new=new$RANDOM
   site_remove_second_hook
-  for host in h4 h5; do host_run "$host" "cp -p $hook /root; sed -i '/^rollout:/d; /^ *at-once:/d; /^services:/,+1d' $hook"; done
+  site_edit_hook '/^rollout:/d; /^services:/d'
   within 60 site_has_registrations 0
   within 60 site_has_hooks "up to date" 2
   site_greet "$new"
   site_start_load
   site_hold
-  site_ci 'etcdctl apply site.yaml' >/dev/null
+  site_ci 'etcdctl apply values.yaml' >/dev/null
   within 60 site_has_events down 2
   within 60 site_keeps_last_list
   site_proceed
@@ -224,7 +224,7 @@ scenario_site_without_turns() {
   grep -q ' 502 ' "$(site_requests)" || fail "no request has failed"
   is 2 site_count_down
   within 60 site_has_hooks "up to date" 2
-  for host in h4 h5; do host_run "$host" mv /root/app.yaml "$hook"; done
+  site_restore_hook
   within 60 site_has_registrations 2
   site_apply >/dev/null
 }

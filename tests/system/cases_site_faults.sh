@@ -128,13 +128,10 @@ scenario_site_lost_quorum() {
 
 # Without verify and Restart=, only the announcer shows that the service has exited. Requests may fail while it is announced.
 scenario_site_early_exit() {
-  local host before said hook=/etc/etcd/hooks.d/app.yaml
+  local host before said
   before=$(site_page)
-  for host in h4 h5; do
-    site_add_drop_in "$host" web Restart=no
-    host_run "$host" "cp -p $hook /root && sed -i /^verify:/d $hook"
-  done
-  site_apply >/dev/null
+  for host in h4 h5; do site_add_drop_in "$host" web Restart=no; done
+  site_edit_hook /^verify:/d
   site_start_load
 
   host_run h1 etcdctl set /config/web/greeting brief >/dev/null
@@ -143,11 +140,8 @@ scenario_site_early_exit() {
   site_apply >/dev/null
   site_check_one_failed "$said" "$before"
 
-  for host in h4 h5; do
-    site_remove_drop_in "$host" web
-    host_run "$host" mv /root/app.yaml "$hook"
-  done
-  site_apply >/dev/null
+  for host in h4 h5; do site_remove_drop_in "$host" web; done
+  site_restore_hook
 }
 
 # One service crashes, and the other is drained and stopped. The failing hook of nginx does not block the change that starts both.

@@ -20,6 +20,11 @@ scenario_site_rights() {
   for denied in 'set /config/other 1' 'set /services/web/ci 127.0.0.1:1' 'get /secrets/web/password' 'host drain h4'; do
     print_failure 4 site_ci "etcdctl $denied" >/dev/null
   done
+  for denied in /hooks/workers/{web,new} /system/workers/web/{web.service,announce.conf,vars.yml} /system/balancer/nginx.conf; do
+    print_failure 4 site_ci "etcdctl set $denied text" >/dev/null
+    print_failure 4 host_run h4 etcdctl set "$denied" text >/dev/null
+  done
+  is "" site_ci 'etcdctl diff workers.yaml'
   is "$(host_run h1 etcdctl get /secrets/web/password)" host_run h4 cat /etc/web.password
   site_check_hidden h1 /etc/credstore/etcd.peer-secret
   site_check_hidden h4 /etc/credstore/etcd.join-token
@@ -34,17 +39,6 @@ scenario_site_lost_laptop() {
   guide h6 fleet/laptop >/dev/null
   site_as alice 'etcdctl get /secrets/web/password' >/dev/null
   says "$(print_failure 2 site_as thief 'etcdctl get /secrets/web/password')" 'access is refused'
-}
-
-scenario_site_own_service() {
-  local block
-  for block in services-and-jobs/list services-and-jobs/grant; do site_guide alice "$block" >/dev/null; done
-  for block in services-and-jobs/unit services-and-jobs/announce services-and-jobs/lock; do guide h4 "$block" >/dev/null; done
-  within 60 host_run h6 etcdctl get /services/api/h4
-  within 30 guide h4 services-and-jobs/announced
-  is "$(host_address h4):8081" host_run h6 etcdctl get /services/api/h4
-  guide h4 services-and-jobs/remove >/dev/null
-  is "" host_run h4 etcdctl ls /services/api
 }
 
 scenario_site_maintenance() {
@@ -112,7 +106,15 @@ site_empty_members() {
   for host in h1 h2 h3; do guide "$host" backup/empty; done
 }
 
-# All members are replaced by empty ones. A backend is rebooted, and the load balancer restarts its etcd.
+# site_check_boot_alone HOST PAGE: reboot a backend while no member runs, and check that it serves the page again.
+site_check_boot_alone() {
+  host_run "$1" 'touch /run/before-reboot; systemctl reboot' &>/dev/null || true
+  within 120 site_has_rebooted "$1"
+  within 60 host_run "$1" "curl -fsS http://127.0.0.1:8080/ | grep -Fx '$1 $2'"
+  within 60 is_active "$1" multi-user.target
+}
+
+# All members are replaced by empty ones. A backend is rebooted without them, and the load balancer restarts its etcd.
 scenario_site_disaster() {
   local host files page backup
   site_remove_second_hook
@@ -129,13 +131,13 @@ scenario_site_disaster() {
   is kept site_as alice 'etcdctl get --consistent /secrets/other/password'
 
   site_empty_members
+  site_check_boot_alone h4 "$page"
   for host in h1 h2 h3; do host_run "$host" systemctl start --no-block etcd; done
   host_run h6 systemctl restart --no-block etcd
-  host_reboot h4
-  within 120 host_run h4 'systemctl show -P StatusText etcd-hooks | grep -q "^1 held (app: "'
+  within 120 host_run h4 'systemctl show -P StatusText etcd-hooks | grep "2 held ("'
   within 60 host_run h6 'journalctl -u etcd-hooks | grep -q "held: .* lacks 1 of the 2 keys"'
   within 60 site_has_hooks held 1
-  says "$(print_failure 5 host_run h3 etcdctl doctor)" "h4: hook app: held"
+  says "$(print_failure 5 host_run h3 etcdctl doctor)" "h4: hook web: held"
   within 60 site_has_registrations 1
   site_browse h1 rollouts '#hosts-table' h4$'\n'held "0 of 1 host"
   within 60 site_serves "$page" h4 h5
@@ -166,7 +168,7 @@ scenario_site_new_secret() {
     for client in alice ci; do
       host_run h1 etcdctl host add "$client" --dir "/root/$client" >/dev/null
       cp -r "$(host_disk h1)/root/$client" "$(host_disk h6)/root/fleet"
-      site_as "$client" 'etcdctl diff site.yaml'
+      site_as "$client" 'etcdctl diff values.yaml'
     done
     within 60 host_run h1 "etcdctl doctor | grep -qF 'enrolled hosts (5) have every CA ($(wc -w <<<"$secrets"))'"
   done

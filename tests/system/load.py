@@ -1,4 +1,4 @@
-"""load.py ADDRESS: send 20 requests a second to port 80, and print the time, the status and the page of each."""
+"""load.py HOST[:PORT]: send 20 requests a second, and print the time, the status and the first line of each page."""
 
 import contextlib
 import sys
@@ -12,7 +12,7 @@ def fetch(address):
         with contextlib.closing(HTTPConnection(address, timeout=10)) as connection:
             connection.request("GET", "/")
             response = connection.getresponse()
-            page = response.read().decode().strip()
+            page = response.read().decode().partition("\n")[0]
             return response.status, page if response.status == 200 else response.reason
     except (OSError, HTTPException) as error:
         return "error", repr(error)

@@ -1,0 +1,11 @@
+# nginx follows the web services that the workers announce. docs/balancers.md explains this hook, and has one for HAProxy.
+key: [/services/web, /system/balancer]
+vars: [/system/balancer/vars.yml]
+strict: true
+templates:
+  - dest: /etc/nginx/nginx.conf
+    source-key: /system/balancer/nginx.conf
+    check: [nginx, -t, -q, -c, "{{path}}"]
+command: [systemctl, reload-or-restart, nginx]
+# Keep this short, because each restart of a backend waits for this hook.
+wait: {min: 1, max: 1}

@@ -1,0 +1,2 @@
+port: 80
+connect_timeout: 1s

@@ -1,7 +1,7 @@
 //! Decides whether a failure is the change's fault, which halts the rollout, or the host's, which sets the host aside.
 
 use super::observations::Evidence;
-use super::redundancy::{Member, group_by_service};
+use super::redundancy::{Member, list_members};
 use super::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
@@ -150,12 +150,12 @@ pub(super) fn count_failing_peers(
     since: u64,
 ) -> PeerCount {
     let mut count = PeerCount::default();
-    let services = group_by_service(state);
-    let members = ServicePattern::of(key, host).and_then(|service| services.get(&service));
+    let Some(service) = ServicePattern::of(key, host) else {
+        return count;
+    };
 
-    for peer in members
-        .into_iter()
-        .flatten()
+    for peer in list_members(state, service)
+        .iter()
         .filter(|peer| peer.host != host)
     {
         let is_absent = state

@@ -63,11 +63,15 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
         .rollouts
         .values()
         .flat_map(|rollout| rollout.participants.keys());
-    for host in BTreeSet::from_iter(before.hosts.keys().chain(participants)) {
-        let report = evidence.observed.hosts.get(host);
-        if report.is_none_or(|report| report.services.is_empty()) {
-            learn_from_keys(state, evidence, host);
-        }
+    let hosts: BTreeSet<&str> = before
+        .hosts
+        .keys()
+        .chain(participants)
+        .map(String::as_str)
+        .collect();
+    learn_from_keys(state, evidence, &hosts);
+
+    for host in hosts {
         observe_silence(state, evidence, host);
         observe_hooks(state, &before, evidence, host);
 
@@ -81,8 +85,27 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                         .extend(updated.map(|updated| (key.clone(), updated)));
                 });
             }
+            if instance.health.may_be_working() {
+                note_disruption(state, host, key);
+            }
         }
     }
+}
+
+/// Attributes the failure of an instance that was working to the hook that runs a command on its host.
+fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
+    let is_failing = state
+        .instance(host, key)
+        .is_some_and(|instance| instance.failing_since.is_some());
+    if !is_failing {
+        return;
+    }
+
+    state.update_hooks(host, None, |participant| {
+        if participant.is_changing() && participant.disrupted.len() < KEYS_MAX {
+            participant.disrupted.insert(key.to_owned());
+        }
+    });
 }
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
@@ -110,14 +133,24 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
     }
 }
 
-/// Remembers the keys `/services/NAME/HOST` of a host that reports no announcer, for example because its daemon has no socket.
-fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
-    let is_trusted = state
-        .hooks_of(host)
-        .any(|(_, participant)| participant.hook.trust.is_trusted());
+/// Remembers the keys `/services/NAME/HOST` of the hosts that report no announcer, for example because a daemon has no socket.
+fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, hosts: &BTreeSet<&str>) {
+    let lacks_announcers = |host: &str| {
+        let report = evidence.observed.hosts.get(host);
+        report.is_none_or(|report| report.services.is_empty())
+    };
+    if !hosts.iter().copied().any(lacks_announcers) {
+        return;
+    }
 
     for key in evidence.listing("services/").keys() {
-        if key.split('/').nth(2) == Some(host) {
+        if let Some(host) = key.split('/').nth(2)
+            && hosts.contains(host)
+            && lacks_announcers(host)
+        {
+            let is_trusted = state
+                .hooks_of(host)
+                .any(|(_, participant)| participant.hook.trust.is_trusted());
             let instance = ServiceInstance {
                 is_unproven: !is_trusted,
                 ..ServiceInstance::default()

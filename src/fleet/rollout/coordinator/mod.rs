@@ -2,8 +2,8 @@
 //!
 //! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three stages:
 //!
-//! 1. It records what the hosts observe: the `health` of each instance, the `redundancy` of each service, and the services
-//!    of updated hosts (`watch`). It also notes the new changes in the `history` of the keys.
+//! 1. It records what the hosts observe: the `health` of each instance, the `redundancy` of each service, the `roles`, and
+//!    the services of updated hosts (`watch`). It also notes the new changes in the `history` of the keys.
 //! 2. It carries out the request: one of a hook's `steps`, which may lead to `failures` and `halts`; one of the `drains`;
 //!    or a command of an `operator`, such as one of the `pauses`.
 //! 3. It ends the rollouts and absences that are complete (`completion`), and decides the outcomes of `changes`.
@@ -24,6 +24,7 @@ mod operator;
 mod pauses;
 mod queue;
 mod redundancy;
+mod roles;
 pub(crate) mod rules;
 mod steps;
 mod timers;
@@ -96,6 +97,7 @@ impl Coordinator {
         if self.has_fresh_reports {
             health::observe(&mut state, &evidence, &mut self.timers);
             redundancy::observe(&mut state, &evidence, &mut self.timers);
+            roles::observe(&mut state, &evidence, &mut self.timers);
             watch::observe(&mut state, &evidence, &mut self.timers);
         }
 

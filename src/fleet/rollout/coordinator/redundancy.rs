@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::observations::Evidence;
+use super::observations::{AnnouncerState, Evidence};
 use super::timers::{Timer, Timers};
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
@@ -15,7 +15,7 @@ use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstan
 pub(super) const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
 
 /// The time that the result of a check may take to appear in its host's report.
-const REPORT_DELAY: Duration = Duration::from_millis(500);
+pub(super) const REPORT_DELAY: Duration = Duration::from_millis(500);
 
 /// An instance with its host and its key.
 #[derive(Clone, Copy)]
@@ -43,6 +43,27 @@ pub(super) fn group_by_service(state: &FleetState) -> Services<'_> {
         }
     }
     services
+}
+
+/// Lists the instances of one service.
+pub(super) fn list_members<'a>(
+    state: &'a FleetState,
+    service: ServicePattern<'a>,
+) -> Vec<Member<'a>> {
+    let mut members = Vec::new();
+    for (host, record) in &state.hosts {
+        for (key, instance) in &record.instances {
+            if key.starts_with(service.directory) && ServicePattern::of(key, host) == Some(service)
+            {
+                members.push(Member {
+                    host,
+                    key,
+                    instance,
+                });
+            }
+        }
+    }
+    members
 }
 
 /// Updates the evidence of redundancy, and marks the instances whose service another host has taken over.
@@ -81,8 +102,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             };
 
             if instance.redundancy == Redundancy::Alone
-                && has_peer(member, &members, Health::is_announced)
-                && has_handed_over(&before, member)
+                && has_given_way(evidence, member, &members)
+                && !owes_return(&before, member)
             {
                 instance.health = Health::TakenOver;
             }
@@ -114,6 +135,28 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
             }
         }
     });
+}
+
+/// Ends the assumption that a host's missing instances had peers, after a turn from cluster version 5 has passed without
+/// them. The records of that version do not tell a role from a redundant service.
+pub(super) fn drop_assumed_peers(state: &mut FleetState, host: &str) {
+    let before = state.clone();
+
+    for members in group_by_service(&before).into_values() {
+        let (passing, missing): (Vec<Member<'_>>, Vec<Member<'_>>) = members
+            .into_iter()
+            .partition(|member| member.instance.health.is_passing());
+        let may_be_role = passing.len() <= 1;
+
+        for member in missing.iter().filter(|member| member.host == host) {
+            if may_be_role
+                && member.instance.redundancy == Redundancy::Alone
+                && let Some(instance) = state.hosts[host].instances.get_mut(member.key)
+            {
+                instance.had_peer = false;
+            }
+        }
+    }
 }
 
 /// Returns whether another host announces the service of a key. The key that a dead primary has left does not count.
@@ -203,17 +246,24 @@ fn rate_overlap(
     }
 }
 
-/// Returns whether an instance that is not known to be redundant has given way to the one that is announced now.
-fn has_handed_over(state: &FleetState, member: &Member<'_>) -> bool {
-    let instance = member.instance;
-    if !matches!(
-        instance.health,
-        Health::Failed | Health::Silent | Health::Withdrawn
-    ) {
-        return false;
+/// Returns whether an instance is out of service while another host announces that service.
+fn has_given_way(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member<'_>]) -> bool {
+    let health = member.instance.health;
+    if matches!(health, Health::Failed | Health::Silent | Health::Withdrawn) {
+        return has_peer(member, members, Health::is_announced);
     }
 
-    // If we took the instance out while its peer was announced, it owes a return, and the peer is no successor.
+    // A key outlives a crash of its host or its announcer, so believe an announcer that no longer claims it.
+    let report = evidence.observed.hosts.get(member.host);
+    let has_stale_key = health == Health::Suspect
+        && report
+            .and_then(|report| report.service(member.key))
+            .is_some_and(|announcer| announcer.state == AnnouncerState::Down);
+    has_stale_key && has_peer(member, members, Health::is_passing)
+}
+
+/// Returns whether a turn or a drain took an instance out while its peer was announced. That peer is then no successor.
+fn owes_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts
         .get(member.host)
@@ -225,6 +275,6 @@ fn has_handed_over(state: &FleetState, member: &Member<'_>) -> bool {
             .is_some_and(|watch| watch.was_working(member.key));
         participant.has_turn() || participant.is_broken() || is_observed
     });
-    let owes_return = instance.had_peer && can_be_redundant(member) && (is_absent || is_in_rollout);
-    !owes_return
+
+    member.instance.had_peer && can_be_redundant(member) && (is_absent || is_in_rollout)
 }

@@ -18,6 +18,10 @@ pub(super) enum Timer {
     Stopped(String, String),
     /// An instance is announced beside another one.
     Overlapping(String, String),
+    /// A host announces a role, and beside it the instance with the second key.
+    Companion(String, String, String),
+    /// An updated host has lost a service while a role that it may be taking over is vacant.
+    Promotion(Group, String),
     /// An updated host has lost a service, or its service has not returned.
     Lost(Group, String),
     /// The service that an updated host had lost is healthy again.

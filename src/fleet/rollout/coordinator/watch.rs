@@ -4,16 +4,19 @@ use std::time::Duration;
 
 use super::failures::{count_failing_peers, record_lost_service};
 use super::observations::{Evidence, ObservedHost, SILENCE};
-use super::redundancy::ASSUMED_CHECK_PERIOD;
+use super::roles::{Role, longest_check_period};
 use super::timers::{Timer, Timers};
 use crate::fleet::rollout::state::{
     Availability, FleetState, Health, Participant, SetAside, Watch,
 };
-use crate::fleet::rollout::{Cause, Group, is_same_service};
+use crate::fleet::rollout::{Cause, Group};
 
 /// The time after which a lost service halts the rollout. A service that comes back must stay healthy for as long, so that
 /// one in a crash loop halts it too.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
+
+/// The longest time for which a vacant role postpones that limit, because the host may be taking the role over.
+const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 /// The longest delay of a rollout by an updated host whose health is not known.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
@@ -28,6 +31,8 @@ struct Watched<'a> {
     host: &'a str,
     participant: &'a Participant,
     report: Option<&'a ObservedHost>,
+    /// The key of an instance that this decision finds replaced by a new role.
+    former_role: Option<String>,
 }
 
 /// Advances the observation of every updated host, and lets hosts that were set aside try again.
@@ -36,12 +41,13 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 
     for (group, rollout) in &before.rollouts {
         for (host, participant) in &rollout.participants {
-            let watched = Watched {
+            let mut watched = Watched {
                 state: &before,
                 group,
                 host,
                 participant,
                 report: evidence.observed.hosts.get(host),
+                former_role: None,
             };
             if watched.is_retry_due(timers) {
                 state.update_hooks(host, Some(group), Participant::allow_retry);
@@ -61,8 +67,10 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 record_lost_service(state, evidence, group, host, key);
             }
+
             state.update_hooks(host, Some(group), |participant| {
-                participant.watch.clone_from(&watch)
+                participant.watch.clone_from(&watch);
+                participant.former_roles.extend(watched.former_role.take());
             });
         }
     }
@@ -88,7 +96,7 @@ pub(super) fn find_doubt<'a>(
     }
 }
 
-/// Returns whether a drain, a reboot or the turn of another hook explains that an instance is missing.
+/// Returns whether a drain, a reboot or the command of another hook explains that an instance is missing.
 fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
     let Some(instance) = state.instance(host, key) else {
         return false;
@@ -100,13 +108,13 @@ fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
                     .state
                     .turn()
                     .is_some_and(|turn| turn.working.iter().any(|working| working == key));
-            has_broken_it || participant.is_running() && participant.hook.affects(key, instance)
+            has_broken_it || participant.is_changing() && participant.hook.affects(key, instance)
         })
 }
 
 impl Watched<'_> {
     /// Returns the next state of the observation, or none if it ends.
-    fn advance(&self, watch: &Watch, timers: &mut Timers) -> Option<Watch> {
+    fn advance(&mut self, watch: &Watch, timers: &mut Timers) -> Option<Watch> {
         match watch {
             Watch::Observing { keys } => self.look_for_loss(keys, timers),
             Watch::Lost { keys, lost, .. } => self.follow_loss(keys, lost, timers),
@@ -120,7 +128,7 @@ impl Watched<'_> {
         }
     }
 
-    fn look_for_loss(&self, keys: &[String], timers: &mut Timers) -> Option<Watch> {
+    fn look_for_loss(&mut self, keys: &[String], timers: &mut Timers) -> Option<Watch> {
         // Stop observing an instance that something else has taken down, because a later failure may be due to that.
         let mut keys: Vec<String> = keys
             .iter()
@@ -144,16 +152,16 @@ impl Watched<'_> {
         }
 
         // Once the other services have passed a check beside a new role, that role no longer explains their loss.
-        if let Some(role) = self.find_new_role(&keys)
+        if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
-            && timers.elapsed(self.timer(Timer::NewRole)) > self.longest_check_period()
+            && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
         {
             keys.push(role);
         }
         Some(Watch::Observing { keys })
     }
 
-    fn follow_loss(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<Watch> {
+    fn follow_loss(&mut self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<Watch> {
         let observing = Watch::Observing {
             keys: keys.to_vec(),
         };
@@ -168,10 +176,8 @@ impl Watched<'_> {
         }
 
         // A replica that is promoted stops announcing its former role, so observe its new one instead.
-        // A role that comes much later than the loss does not explain it.
-        if let Some(role) = self.find_new_role(keys)
-            && timers.elapsed(self.timer(Timer::Lost)) <= self.longest_check_period().max(SILENCE)
-        {
+        if let Some(role) = self.follow_promotion(keys, lost, timers) {
+            self.former_role = Some(lost.to_owned());
             let kept = keys.iter().filter(|key| *key != lost).cloned();
             return Some(Watch::Observing {
                 keys: kept.chain([role]).collect(),
@@ -201,6 +207,28 @@ impl Watched<'_> {
             lost: lost.to_owned(),
             is_shared,
         })
+    }
+
+    /// Returns the key of a role that has replaced a lost instance. While such a role is vacant, the loss does not age.
+    fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
+        let new_role = self
+            .list_new_roles(keys)
+            .into_iter()
+            .find(|key| self.role(key).may_replace(lost));
+        let is_pending = self.has_vacant_role(keys, lost)
+            && timers.elapsed(self.timer(Timer::Promotion)) < PROMOTION_LIMIT;
+        if new_role.is_none() && !is_pending {
+            return None;
+        }
+
+        // A role that its former holder kept until long after the loss does not explain that loss.
+        let detection_delay = longest_check_period(self.report).max(SILENCE);
+        if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
+            return None;
+        }
+
+        timers.stop(&self.timer(Timer::Lost));
+        new_role
     }
 
     fn await_return(&self, timers: &mut Timers) -> Option<Watch> {
@@ -246,30 +274,34 @@ impl Watched<'_> {
                 .any(|(_, participant)| participant.is_running())
     }
 
-    /// Returns the key of a service that the host has taken over from another one since its observation began.
-    fn find_new_role(&self, observed: &[String]) -> Option<String> {
-        let has_predecessor = |key: &String| {
-            let mut instances = self
-                .state
-                .hosts
-                .values()
-                .flat_map(|record| &record.instances);
-            instances.any(|(other, instance)| {
-                instance.health == Health::TakenOver && is_same_service(key, self.host, other)
-            })
-        };
-
-        self.list_passing()
-            .into_iter()
-            .find(|key| !observed.contains(key) && has_predecessor(key))
+    /// Lists the keys of the services that the host has taken over from another one since its observation began.
+    fn list_new_roles(&self, observed: &[String]) -> Vec<String> {
+        let mut keys = self.list_passing();
+        keys.retain(|key| !observed.contains(key) && self.role(key).has_predecessor());
+        keys
     }
 
-    fn longest_check_period(&self) -> Duration {
-        let services = self.report.into_iter().flat_map(|report| &report.services);
-        services
-            .filter_map(|service| service.check_period)
-            .max()
-            .unwrap_or(ASSUMED_CHECK_PERIOD)
+    /// Returns whether the host has an announcer for a vacant role that may replace a lost instance.
+    fn has_vacant_role(&self, observed: &[String], lost: &str) -> bool {
+        let announcers = self.report.into_iter().flat_map(|report| &report.services);
+        announcers
+            .filter(|announcer| !observed.contains(&announcer.key))
+            // A failed instance of the host itself is no role that it could take over.
+            .filter(|announcer| {
+                !self
+                    .health(&announcer.key)
+                    .is_some_and(Health::is_remembered)
+            })
+            .map(|announcer| self.role(&announcer.key))
+            .any(|role| role.is_vacant() && role.may_replace(lost))
+    }
+
+    fn role<'a>(&'a self, key: &'a str) -> Role<'a> {
+        Role {
+            state: self.state,
+            host: self.host,
+            key,
+        }
     }
 
     fn list_passing(&self) -> Vec<String> {

@@ -1,6 +1,6 @@
 //! The record of a host: its drains, its queued reboot, and the instances of services that it has announced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -64,6 +64,8 @@ pub(crate) struct ServiceInstance {
     /// Whether another instance was announced when the last turn, drain or reboot took this one out. The other instance
     /// is then no successor.
     pub(crate) had_peer: bool,
+    /// The keys of the host's other instances that have passed a check while this one was alone in its service.
+    pub(crate) companions: BTreeSet<String>,
     /// A follower that watches the key, and cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
     /// The systemd unit that its announcer is bound to.

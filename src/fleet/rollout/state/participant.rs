@@ -14,6 +14,8 @@
 //! Each failed state leads back to `Changing` with a new turn. A host reports facts, and its messages may be lost, so no
 //! transition refuses the state that it starts from.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::host::{ServiceInstance, Ticket};
@@ -55,6 +57,10 @@ pub(crate) struct Participant {
     pub(crate) retries: u8,
     /// The observation of its services since its last turn.
     pub(crate) watch: Option<Watch>,
+    /// The keys of the instances that have gone down during its unfinished change. Its command probably restarts them.
+    pub(crate) disrupted: BTreeSet<String>,
+    /// The keys of the instances that the host has given up for a role since its last turn, as a promoted replica does.
+    pub(crate) former_roles: BTreeSet<String>,
     /// The last probe that the hook has confirmed.
     pub(crate) confirmed: u64,
     /// The version of the keys that root has allowed it to apply, whatever that takes down.
@@ -324,10 +330,14 @@ impl ParticipantState {
 }
 
 impl Participant {
-    /// Returns whether the hook is running a command. A turn holder that asks again has been interrupted.
+    /// Returns whether the hook is running a command in a turn.
     pub(crate) fn is_running(&self) -> bool {
-        let is_changing = matches!(self.state.phase(), Phase::Changing | Phase::RollingBack);
-        is_changing && self.has_turn() && self.request.is_none()
+        self.is_changing() && self.has_turn()
+    }
+
+    /// Returns whether the hook is running a command, with or without a turn. A hook that asks again has been interrupted.
+    pub(crate) fn is_changing(&self) -> bool {
+        matches!(self.state.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
     }
 
     pub(crate) fn has_turn(&self) -> bool {
@@ -400,7 +410,9 @@ impl Participant {
 
     /// Returns whether an instance that the hook affects has begun to fail after the hook last began a change.
     pub(crate) fn has_failed_since_change(&self, key: &str, instance: &ServiceInstance) -> bool {
-        self.hook.affects(key, instance) && instance.failing_since > Some(self.began_at)
+        self.hook.affects(key, instance)
+            && instance.failing_since > Some(self.began_at)
+            && !self.former_roles.contains(key)
     }
 
     /// Returns whether a service has failed under observation, even if the rollout has not halted yet.
@@ -430,6 +442,7 @@ impl Participant {
         self.began_index = view.index;
         self.request = None;
         self.watch = None;
+        self.former_roles.clear();
     }
 
     /// Transitions to `Applied`, which ends the turn.
@@ -535,6 +548,15 @@ impl Participant {
         if state == ParticipantState::Applied || !self.view.has_values_of(view) {
             self.retries = 0;
         }
+
+        let is_unfinished = matches!(
+            state.phase(),
+            Phase::Changing | Phase::RollingBack | Phase::Failed
+        );
+        if !is_unfinished {
+            self.disrupted.clear();
+        }
+
         self.state = state;
         self.view = view.clone();
     }

@@ -193,3 +193,34 @@ fn announcers_that_cannot_reach_their_daemon_are_known_by_their_keys() {
     site.switch_off("b");
     assert!(site.ask("a", 2).starts_with("b is silent"));
 }
+
+#[test]
+fn the_retries_of_a_hook_that_needs_no_turn_are_no_loss() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+
+    for _ in 0..3 {
+        assert_eq!(site.send("a/new", ask(1.to_view(), Condition::New)), "ok");
+        site.report("a", Down);
+        site.report("a", Announced);
+        site.wait(15);
+    }
+    assert_eq!(site.ask("b", 2), "ok");
+}
+
+#[test]
+fn a_broken_host_stands_in_only_for_services_that_its_hook_has_left_up() {
+    let is_broken =
+        "b is broken by the hook cert, and no other instance of /services/web is announced";
+    for (during_turn, verdict) in [(Announced, "ok"), (Down, is_broken)] {
+        let mut site = backends("a b");
+        assert_eq!(site.ask("b/cert", 2), "ok");
+        site.report("b", during_turn);
+        site.report("b", Announced);
+        site.report_failure("b/cert", 2, Phase::Failed);
+        assert_eq!(site.reboot("a"), verdict);
+
+        site.report_failure("b/cert", 2, Phase::RolledBack);
+        assert_eq!(site.reboot("a"), "ok");
+    }
+}

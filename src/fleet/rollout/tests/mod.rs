@@ -6,5 +6,6 @@ mod health;
 pub(crate) mod key_log;
 mod outcomes;
 mod queue;
+mod roles;
 mod site;
 mod table;

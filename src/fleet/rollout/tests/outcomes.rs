@@ -6,7 +6,7 @@ use crate::fleet::rollout::coordinator::{AnnouncerState, KeyChange};
 
 impl Site {
     /// Applies a key with `--undo-on-failure`, which gives the version `index`. Returns the ID of the change.
-    fn write(&mut self, key: &str, index: u64) -> u64 {
+    pub(super) fn write(&mut self, key: &str, index: u64) -> u64 {
         let app = group("app");
         let change = KeyChange {
             api: app.api,
@@ -18,7 +18,7 @@ impl Site {
             .append(change, &format!("{}/{key}", app.key), index)
     }
 
-    fn outcome(&self, id: u64) -> &'static str {
+    pub(super) fn outcome(&self, id: u64) -> &'static str {
         self.table.state().changes[&id].outcome.name()
     }
 }
@@ -187,4 +187,29 @@ fn a_new_host_with_the_last_good_values_does_not_delay_the_outcome_of_a_halted_c
     assert_eq!(site.ask("b", 3), HALTED);
     site.wait(5);
     assert_eq!(site.outcome(change), "failed");
+}
+
+#[test]
+fn a_turn_that_is_given_back_does_not_hide_a_loss_from_the_previous_change() {
+    let mut site = backends("a b");
+    site.pass("c/other", 1);
+    let change = site.write("port", 2);
+    site.update("a", 2);
+    site.update("b", 2);
+
+    site.write("threads", 3);
+    assert_eq!(site.ask("a", 3), "ok");
+    site.report("a", AnnouncerState::Down);
+    let postponed = RolloutStep::Unable {
+        view: 3.to_view(),
+        reason: "postponed".to_owned(),
+    };
+    assert_eq!(site.send("a", postponed), "ok");
+
+    site.update("c/other", 2);
+    site.wait(10);
+    assert_eq!(site.outcome(change), "in progress");
+    site.report("a", AnnouncerState::Announced);
+    site.wait(10);
+    assert_eq!(site.outcome(change), "succeeded");
 }

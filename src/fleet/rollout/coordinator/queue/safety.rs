@@ -466,8 +466,13 @@ impl<'a> Safety<'a> {
         }
 
         // Judge a host with a failed hook by its announcements, unless that hook is known to concern this service.
-        let is_related =
-            disruption.is_in_rollout_of(planned) || disruption.named_services().is_some();
+        // Such a hook may repeat its rollback at any time.
+        let has_disrupted_peer = disruption
+            .hook
+            .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
+        let is_related = disruption.is_in_rollout_of(planned)
+            || disruption.named_services().is_some()
+            || has_disrupted_peer;
         (disruption.kind != DisruptionKind::Broken || is_related)
             && disruption.affects(peer.key, peer.instance)
     }

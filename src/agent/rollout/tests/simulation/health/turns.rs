@@ -79,9 +79,11 @@ impl World {
         let has_recovered = if self.deployments[hook.deployment].has_verify {
             self.passes_verify(id)
         } else {
-            hook.owed
-                .iter()
-                .all(|owed| self.instances[*owed].announcer.has_written)
+            hook.owed.is_empty()
+                || hook
+                    .owed
+                    .iter()
+                    .any(|owed| self.instances[*owed].announcer.has_written)
         };
 
         let is_resumed = hook.has_run_rollback && has_recovered;

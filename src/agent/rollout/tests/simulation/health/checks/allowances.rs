@@ -172,31 +172,12 @@ impl World {
             || host.dismissed_at >= granted
             || awaits_balancer
             || has_void_turn
-            || self.repeats_unnamed_rollback(peer, granted)
-    }
-
-    /// Returns whether a hook without `services` has restarted an instance since a grant, to repeat a failed rollback. Nothing
-    /// ties such a hook to the service, so the cluster has judged the instance by its announcement.
-    fn repeats_unnamed_rollback(&self, id: usize, granted: Millis) -> bool {
-        let repeats = |hook: usize| {
-            self.hooks[hook].instance == Some(id)
-                && !self.names_services(hook)
-                && self.judge.grants[hook].rollbacks > 1
-        };
-        self.judge.instances[id].restarted_at >= granted && (0..self.hooks.len()).any(repeats)
     }
 
     /// Returns whether a rollback is part of its turn, and so may restart the last instance. That holds until its command has
     /// succeeded in this run of the hook, because the service may still use the failed files.
     pub(super) fn may_roll_back_unasked(&self, id: usize) -> bool {
-        let hook = &self.hooks[id];
-
-        // Without `verify`, a hook cannot tell that a missing service is not its own, so its rollback keeps failing.
-        let misses_other_service = !self.deployments[hook.deployment].has_verify
-            && hook.owed.iter().any(|owed| {
-                hook.instance != Some(*owed) && !self.instances[*owed].announcer.has_written
-            });
-        !hook.has_run_rollback || misses_other_service
+        !self.hooks[id].has_run_rollback
     }
 
     /// Returns whether a turn may end while its service is still starting. Without `verify`, and with an
@@ -259,19 +240,7 @@ impl World {
             }
         });
 
-        had_fault
-            || self.may_miss_takeover(hook)
-            || self.has_stale_role(hook)
-            || self.hosts[host].release != Release::Current
-    }
-
-    /// Returns whether a former primary still has the key from before a crash. A takeover counts only once that has expired.
-    fn has_stale_role(&self, hook: usize) -> bool {
-        self.hooks[hook].owed.iter().any(|id| {
-            let instance = &self.instances[*id];
-            let is_stale = instance.deadline.is_some() && !instance.announcer.has_written;
-            instance.service == Service::Database && self.primary != Some(*id) && is_stale
-        })
+        had_fault || self.may_miss_takeover(hook) || self.hosts[host].release != Release::Current
     }
 
     /// Returns whether a former primary may wait for its role although another host has it, because the cluster has lost the
@@ -352,22 +321,7 @@ impl World {
         let host = self.hooks[hook].host;
         let is_unheard = self.hosts[host].release != Release::Current
             && self.judge.hosts[host].disconnected_at >= grant.first_time;
-        has_new_fault || is_unheard || self.has_unasked_restart(hook) || self.has_stale_role(hook)
-    }
-
-    /// Returns whether an older agent's hook that has never passed has restarted a service since this hook's turn. It retries
-    /// without any step, so the cluster sees only a crash loop.
-    fn has_unasked_restart(&self, hook: usize) -> bool {
-        let host = &self.hosts[self.hooks[hook].host];
-        let granted = self.judge.grants[hook].time;
-        let mut retried = host
-            .hooks
-            .clone()
-            .filter(|other| *other != hook && self.hooks[*other].good.is_none())
-            .filter_map(|other| self.hooks[other].instance);
-
-        host.release != Release::Current
-            && retried.any(|id| self.judge.instances[id].restarted_at >= granted)
+        has_new_fault || is_unheard
     }
 
     /// Returns whether a host may get a halted value, because it has that value already and cannot go back, or because
@@ -382,7 +336,7 @@ impl World {
     }
 
     /// Returns whether a replica may count as a down host, because it was the primary before a reboot or a turn at cluster version 5.
-    pub(crate) fn may_mistake_replica(&self, id: usize) -> bool {
+    pub(super) fn may_mistake_replica(&self, id: usize) -> bool {
         let host = self.instances[id].host;
         let turns = &self.judge.grants[self.hosts[host].hooks.clone()];
         let mut grants = turns.iter().chain([&self.judge.hosts[host].reboot]);

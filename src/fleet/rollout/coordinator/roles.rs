@@ -1,0 +1,99 @@
+//! Tells the promotion of a replica from the loss of a service.
+//!
+//! A role is a service that only one host has at a time, such as a database's primary. A host that takes a role over may
+//! give up another service for it. That cannot be a service which some host has run beside the role.
+
+use std::time::Duration;
+
+use super::observations::{Evidence, ObservedHost};
+use super::redundancy::{ASSUMED_CHECK_PERIOD, REPORT_DELAY};
+use super::timers::{Timer, Timers};
+use crate::fleet::rollout::is_same_service;
+use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
+
+/// The largest number of companions that the record of one instance keeps.
+const COMPANIONS_MAX: usize = 16;
+
+/// A role, as seen from a host that has it or may take it over.
+pub(super) struct Role<'a> {
+    pub(super) state: &'a FleetState,
+    pub(super) host: &'a str,
+    /// The key under which that host announces the role.
+    pub(super) key: &'a str,
+}
+
+/// Records the services that have passed a check beside a role on the same host.
+pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    let before = state.clone();
+
+    for host in before.hosts.keys() {
+        let report = evidence.observed.hosts.get(host);
+        let passing = before
+            .instances_of(host)
+            .filter(|(_, instance)| instance.health.is_passing());
+        let roles = passing
+            .clone()
+            .filter(|(_, instance)| instance.redundancy == Redundancy::Alone);
+
+        for (role, instance) in roles {
+            // Wait for the report of a further check, because a promoted replica keeps its former key until then.
+            let report_age = report.map_or(Duration::ZERO, |report| report.age);
+            let proof_time = longest_check_period(report) + REPORT_DELAY + report_age;
+            let candidates = passing
+                .clone()
+                .filter(|(key, _)| *key != role && !instance.companions.contains(*key))
+                .take(COMPANIONS_MAX.saturating_sub(instance.companions.len()));
+
+            for (key, _) in candidates {
+                let timer = Timer::Companion(host.clone(), role.clone(), key.clone());
+                if timers.elapsed(timer) >= proof_time
+                    && let Some(instance) = state.hosts[host].instances.get_mut(role)
+                {
+                    instance.companions.insert(key.clone());
+                }
+            }
+        }
+    }
+}
+
+/// Returns the time in which each announcer of a host completes a check.
+pub(super) fn longest_check_period(report: Option<&ObservedHost>) -> Duration {
+    let services = report.into_iter().flat_map(|report| &report.services);
+    services
+        .filter_map(|service| service.check_period)
+        .max()
+        .unwrap_or(ASSUMED_CHECK_PERIOD)
+}
+
+impl Role<'_> {
+    /// Returns whether a host has handed the role over.
+    pub(super) fn has_predecessor(&self) -> bool {
+        self.instances()
+            .any(|instance| instance.health == Health::TakenOver)
+    }
+
+    /// Returns whether the role has lost its holder, and has no successor yet.
+    pub(super) fn is_vacant(&self) -> bool {
+        let is_former_holder = |instance: &ServiceInstance| {
+            instance.redundancy == Redundancy::Alone && !instance.health.is_passing()
+        };
+        self.instances().next().is_some() && self.instances().all(is_former_holder)
+    }
+
+    /// Returns whether the host may have to give up the instance `lost` to take the role.
+    pub(super) fn may_replace(&self, lost: &str) -> bool {
+        !self
+            .instances()
+            .flat_map(|instance| &instance.companions)
+            .any(|companion| is_same_service(lost, self.host, companion))
+    }
+
+    fn instances(&self) -> impl Iterator<Item = &ServiceInstance> {
+        self.state
+            .hosts
+            .values()
+            .flat_map(|record| &record.instances)
+            .filter(|(key, _)| is_same_service(self.key, self.host, key))
+            .map(|(_, instance)| instance)
+    }
+}

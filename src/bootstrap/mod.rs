@@ -12,6 +12,7 @@
 //! - `staged_restore`: a restore that arrives as the folder `member`.
 //! - `name`: the name of a member with data.
 //! - `defragment`: a new snapshot in the directory of a stopped member.
+//! - `inspection`: a read-only look at the directory of a running member.
 //! - `heal`: a member whose data is damaged comes back as a new identity.
 //! - `force_new_cluster`: a member of a lost cluster becomes the only one of a new cluster; so does a backup.
 //! - `discovery`: `search` finds a cluster by a discovery token; `token` is the token's directory at the discovery
@@ -21,6 +22,7 @@ mod defragment;
 mod force_new_cluster;
 mod found;
 mod heal;
+mod inspection;
 mod join;
 mod joint_restore;
 pub mod local;
@@ -67,6 +69,7 @@ pub use discovery::token::TokenDirectory;
 pub use force_new_cluster::restore;
 pub(crate) use force_new_cluster::restore_from;
 pub use heal::heal;
+pub(crate) use inspection::{StoredMember, find_stored_member};
 pub use join::{SeatRequest, request_seat};
 pub(crate) use joint_restore::{JointRestore, RestoreInputs};
 pub use local::{Contacts, PreparedMember, PreparedStandby, Started};

@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -13,14 +13,16 @@ use super::apply::{Error, Host};
 use super::document::Sections;
 use super::embedded;
 use super::host_addresses;
+use super::join;
 use super::merge::HostState;
 use super::paths::ENVIRONMENT;
-use super::prepare::{Context, Outcome, prepare_with};
+use super::prepare::{Context, Outcome, Prepared, prepare_with};
 use super::report::Report;
 use super::sources::{Loaded, Source};
 use super::specifiers::EXAMPLE;
 use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
+use crate::host::systemd::PACKAGED_UNIT;
 
 /// The exit status if the document was rejected, or a step failed before the options of etcd were written.
 const REJECTED: u8 = 1;
@@ -33,6 +35,8 @@ const USAGE: u8 = 2;
 
 const EXAMPLES: &str = "\
 Examples:
+  ssh app1 sudo etcd-cloudinit --join - <worker.yaml
+      Bring a running server into a fleet: check the document, keep it for later boots, and apply it.
   etcd-cloudinit --validate --from-file user-data.yaml
       Check a document. Each finding is printed as FILE:LINE: error|warning|note: MESSAGE.
   etcd-cloudinit --from-file user-data.yaml --dry-run
@@ -97,6 +101,7 @@ pub fn command() -> Command {
         .group(
             ArgGroup::new("source")
                 .args([
+                    "join",
                     "from-file",
                     "from-url",
                     "from-cloud-init",
@@ -143,13 +148,17 @@ pub fn command() -> Command {
 }
 
 /// The arguments that select the source of the document, of which exactly one is required.
-fn source_arguments() -> [Arg; 6] {
+fn source_arguments() -> [Arg; 7] {
     let source = |name: &'static str| {
         Arg::new(name)
             .long(name)
             .help_heading("Source of the document")
     };
     [
+        source("join")
+            .value_name("FILE")
+            .conflicts_with_all(["validate", "sections"])
+            .help("Join a fleet: apply FILE (- for standard input), and keep it for later boots. Refuses a host whose own keys would be lost"),
         source("from-file")
             .value_name("FILE")
             .help("Read the document from a file, or from standard input if FILE is -"),
@@ -174,6 +183,7 @@ fn source_arguments() -> [Arg; 6] {
 /// The options of a run.
 struct Options {
     source: Source,
+    is_join: bool,
     validate: bool,
     dry_run: bool,
     root: PathBuf,
@@ -188,7 +198,7 @@ struct Options {
 impl Options {
     fn new(matches: &ArgMatches) -> Result<Self, String> {
         let text = |name: &str| matches.get_one::<String>(name).cloned();
-        let source = if let Some(file) = text("from-file") {
+        let source = if let Some(file) = text("from-file").or(text("join")) {
             Source::File(file)
         } else if let Some(url) = text("from-url") {
             Source::Url(url)
@@ -213,14 +223,21 @@ impl Options {
             Some(root) => std::path::absolute(root).map_err(|error| format!("--root: {error}"))?,
             None => PathBuf::from("/"),
         };
+
+        // A join finds the addresses as a boot does. It stores those from the caller's environment, which a boot would lack.
+        let is_join = matches.contains_id("join");
+        let write_environment =
+            matches.get_flag("write-environment") || is_join && has_unstored_addresses(&root);
+
         Ok(Self {
             source,
+            is_join,
             validate: matches.get_flag("validate"),
             dry_run: matches.get_flag("dry-run"),
             root,
             sections,
-            detect_addresses: matches.get_flag("detect-addresses"),
-            write_environment: matches.get_flag("write-environment"),
+            detect_addresses: is_join || matches.get_flag("detect-addresses"),
+            write_environment,
             export_addresses: matches.get_flag("export-addresses"),
             ssh_user: text("ssh-user").unwrap_or_default(),
             json: text("output").as_deref() == Some("json"),
@@ -249,32 +266,72 @@ impl Options {
         }
         let context = self.context(&host, &loaded, &mut report);
         let read_file = |path: &str| (!self.validate).then(|| host.text(path)).flatten();
-        let mut outcome = prepare_with(bytes, &context, &read_file, &mut report);
-        if let Some(Outcome::Plan(plan)) = &mut outcome
+        let prepared = prepare_with(bytes, &context, &read_file, &mut report);
+        if self.validate {
+            return self.print(&loaded.name, &report);
+        }
+
+        stderr::print(report.to_text(&loaded.name));
+        let Some(mut prepared) = prepared else {
+            let message = format!("{} was rejected; nothing was changed", loaded.name);
+            return fail(&message, REJECTED);
+        };
+        if self.is_join {
+            return self.join(&mut host, bytes, prepared, &report);
+        }
+
+        if let Outcome::Plan(plan) = &mut prepared.outcome
             && loaded.shared
             && let Some(document) = embedded::extract(bytes)
         {
             plan.update_copy(&String::from_utf8_lossy(&document.content), &read_file);
         }
-        if self.validate {
-            return self.print(&loaded.name, &report);
-        }
-        stderr::print(report.to_text(&loaded.name));
-        if self.export_addresses && outcome.is_some() {
+        if self.export_addresses {
             export_addresses(&mut host, &context.addresses);
         }
-        match outcome {
-            Some(Outcome::Nothing) => ExitCode::SUCCESS,
-            Some(Outcome::Plan(plan)) => match host.apply(&plan) {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(error @ Error::Incomplete(_)) => fail(&error.to_string(), INCOMPLETE),
-                Err(error) => fail(&error.to_string(), REJECTED),
-            },
-            None => fail(
-                &format!("{} was rejected; nothing was changed", loaded.name),
-                REJECTED,
-            ),
+
+        match prepared.outcome {
+            Outcome::Nothing => ExitCode::SUCCESS,
+            Outcome::Plan(plan) => to_exit_code(host.apply(&plan)),
         }
+    }
+
+    /// Applies and keeps a document, and starts etcd without waiting for its cluster.
+    fn join(
+        &self,
+        host: &mut Host<'_>,
+        document: &[u8],
+        prepared: Prepared,
+        report: &Report,
+    ) -> ExitCode {
+        let refuse = |refusal: join::Refusal| {
+            fail(
+                &format!("cannot join, and nothing was changed: {refusal}"),
+                REJECTED,
+            )
+        };
+        let Outcome::Plan(mut plan) = prepared.outcome else {
+            return refuse(join::Refusal::NoOptions);
+        };
+        let accepted = join::check(&self.root, &prepared.etcd_options, report)
+            .and_then(|()| join::keep_document(&mut plan, document));
+        if let Err(refusal) = accepted {
+            return refuse(refusal);
+        }
+
+        let applied = host.apply(&plan);
+        if !matches!(applied, Ok(()) | Err(Error::Incomplete(_))) {
+            return to_exit_code(applied);
+        }
+
+        let started = host.ensure_started(PACKAGED_UNIT);
+        if started.is_ok() && !self.dry_run {
+            stderr::line(format_args!(
+                "etcd-cloudinit: the document is applied and kept. This command does not wait for the cluster; \
+                 'systemctl status etcd' shows whether the host has joined."
+            ));
+        }
+        to_exit_code(started.and(applied))
     }
 
     fn context(&self, host: &Host<'_>, loaded: &Loaded, report: &mut Report) -> Context {
@@ -324,6 +381,25 @@ impl Options {
             ExitCode::from(REJECTED)
         }
     }
+}
+
+fn to_exit_code(applied: Result<(), Error>) -> ExitCode {
+    match applied {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error @ Error::Incomplete(_)) => fail(&error.to_string(), INCOMPLETE),
+        Err(error) => fail(&error.to_string(), REJECTED),
+    }
+}
+
+/// Returns whether the caller has set an address variable that a login has not inherited from `/etc/environment`.
+fn has_unstored_addresses(root: &Path) -> bool {
+    let text = std::fs::read_to_string(root.join(ENVIRONMENT.trim_start_matches('/')));
+    let stored = crate::environment_file::parse(&text.unwrap_or_default());
+
+    Kind::ALL.into_iter().any(|kind| {
+        let given = std::env::var(kind.variable()).unwrap_or_default();
+        !given.is_empty() && stored.get(kind.variable()) != Some(&given)
+    })
 }
 
 /// Exports the addresses to `/etc/environment`. A failure, as on a read-only `/etc`, does not keep etcd from starting.

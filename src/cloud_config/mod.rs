@@ -6,7 +6,7 @@
 //! everything can be applied, [`plan`] lists the files and commands, and [`apply`] carries them out. Errors and
 //! warnings go to a [`report`].
 //!
-//! [`prepare()`] is all steps from the bytes to the plan, without IO: only [`sources`] and [`interfaces`] read
+//! [`prepare()`] is all steps from the bytes to the plan, without IO: only [`sources`], [`interfaces`] and `join` read
 //! from the host or the network, and only [`apply`] changes anything.
 
 pub mod accounts;
@@ -20,6 +20,7 @@ pub mod form;
 pub mod hook_record;
 mod host_addresses;
 pub mod interfaces;
+mod join;
 mod later_documents;
 pub mod merge;
 pub mod paths;

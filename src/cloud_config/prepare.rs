@@ -1,5 +1,7 @@
 //! From the bytes of a document to a plan, without IO.
 
+use std::collections::BTreeMap;
+
 use super::addresses::Addresses;
 use super::check::{self, MODE};
 use super::document::{self, Document, Sections};
@@ -10,6 +12,7 @@ use super::paths::{ANNOUNCE_RECORD, ENVIRONMENT};
 use super::plan::{self, Announcements, File, Notify, Plan, Step};
 use super::report::Report;
 use super::{embedded, specifiers, substitute};
+use crate::host::systemd::PACKAGED_UNIT;
 
 /// The input besides the document itself.
 #[derive(Clone, Debug, Default)]
@@ -37,9 +40,18 @@ pub enum Outcome {
     Plan(Plan),
 }
 
+/// The environment variables of `etcd.service`, by name.
+pub(super) type EtcdOptions = BTreeMap<String, String>;
+
+/// An accepted document.
+pub(super) struct Prepared {
+    pub(super) outcome: Outcome,
+    pub(super) etcd_options: EtcdOptions,
+}
+
 /// Makes a plan of a document. `None`, with an error in the report, if the document is rejected.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
-    prepare_with(bytes, context, &|_| None, report)
+    prepare_with(bytes, context, &|_| None, report).map(|prepared| prepared.outcome)
 }
 
 /// Does the same as [`prepare`], on a host whose records and credentials `read_file` returns by their paths.
@@ -48,7 +60,7 @@ pub(super) fn prepare_with(
     context: &Context,
     read_file: &dyn Fn(&str) -> Option<String>,
     report: &mut Report,
-) -> Option<Outcome> {
+) -> Option<Prepared> {
     let document = match form::detect(bytes, report)? {
         Form::CloudConfig(text) => {
             let mut node = substitute::read_nodes(&text, &context.addresses, report)?;
@@ -62,7 +74,12 @@ pub(super) fn prepare_with(
             expand_specifiers(&mut node, context, report);
             document::parse(&node, &context.sections, report)
         }
-        Form::Empty if context.metadata == Metadata::default() => return Some(Outcome::Nothing),
+        Form::Empty if context.metadata == Metadata::default() => {
+            return Some(Prepared {
+                outcome: Outcome::Nothing,
+                etcd_options: EtcdOptions::new(),
+            });
+        }
         Form::Empty => Document::default(),
     };
     let merged = document.merge(&context.metadata, &context.host);
@@ -90,6 +107,7 @@ pub(super) fn prepare_with(
         read_file,
         report,
     );
+    plan.add_hooks_from(&merged.document, read_file, report);
     plan.add_credentials(&merged.document, read_file, report);
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
@@ -99,7 +117,12 @@ pub(super) fn prepare_with(
             write_environment(text, &context.addresses, &mut plan);
         }
     }
-    Some(Outcome::Plan(plan))
+
+    let etcd_options = checked.environments.get(PACKAGED_UNIT).cloned();
+    Some(Prepared {
+        outcome: Outcome::Plan(plan),
+        etcd_options: etcd_options.unwrap_or_default(),
+    })
 }
 
 fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {

@@ -52,7 +52,10 @@ def test_the_snapshot_gives_keys_revisions_leases_and_users(member, programs):
     run(programs / "etcdutl", "snapshot", "restore", RECORDED / "etcd.snap", "--data-dir", member.directory)
     member.cluster.switch(member)
 
-    assert_serves(member, EXPECTED["snapshot"])
+    # Each key keeps its revisions, but a restored store continues above all that the lost cluster may have used.
+    revision = read_state(member.gateway)["revision"]
+    assert revision > EXPECTED["state"]["revision"]
+    assert_serves(member, EXPECTED["snapshot"] | {"revision": revision})
 
 
 @pytest.mark.parametrize(

@@ -219,6 +219,14 @@ impl<'o> Host<'o> {
         }
     }
 
+    /// Queues the start of a unit that is not running, even if an earlier run has started it once.
+    pub(in crate::cloud_config) fn ensure_started(&mut self, unit: &str) -> Result<(), Error> {
+        if self.is_running && systemd::is_active(unit) {
+            return Ok(());
+        }
+        self.run(&Command::new(["systemctl", "start", "--no-block", unit]))
+    }
+
     /// Whether the host does not have a unit. Only the running host can tell.
     fn is_missing(&self, unit: &str) -> bool {
         self.mode == Mode::Host && systemd::is_missing(unit)

@@ -8,6 +8,7 @@ mod credentials;
 mod etcd2;
 mod files;
 mod hooks;
+mod hooks_from;
 mod misplaced;
 pub(super) mod secured_files;
 mod units;
@@ -20,6 +21,7 @@ use credentials::Credentials;
 pub use files::FileEntry;
 pub(super) use files::parse as parse_file;
 pub use hooks::{Hook, Setting};
+pub(super) use hooks_from::HooksFrom;
 pub use units::{DropIn, Unit};
 pub use users::User;
 pub use variables::{FLANNEL, Variable, Variables};
@@ -64,6 +66,8 @@ pub struct Document {
     pub units: Vec<Unit>,
     /// `coreos.exec-watch`; `None` if that section is not selected.
     pub hooks: Option<Vec<Hook>>,
+    /// `coreos.hooks-from`
+    pub(super) hooks_from: HooksFrom,
     /// `coreos.announce`; `None` if that section is not selected.
     pub(super) announcements: Option<Vec<Announcement>>,
 }
@@ -94,6 +98,7 @@ const COREOS: &[&str] = &[
     "exec_watch",
     "flannel",
     "fleet",
+    "hooks_from",
     "locksmith",
     "units",
 ];
@@ -176,6 +181,10 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
         announcements: sections.has_coreos("announce").then(Vec::new),
         ..Document::default()
     };
+    if sections.has_coreos("hooks_from") {
+        document.hooks_from = HooksFrom::Absent;
+        hooks_from::report_misplaced(node, report);
+    }
     if node.value == Value::Null {
         return document;
     }
@@ -268,6 +277,7 @@ impl Document {
                 let hooks = items.iter().filter_map(|item| hooks::parse(item, report));
                 self.hooks.get_or_insert_default().extend(hooks);
             }
+            "hooks_from" => self.hooks_from = hooks_from::parse(entry, report),
             "announce" => {
                 let items = entry.value.items("coreos.announce", report);
                 let items = items

@@ -94,6 +94,13 @@ impl Plan {
         );
     }
 
+    /// Writes the document that `etcd-cloudinit.service` applies at each boot, in place of an item of `write_files`.
+    pub(in crate::cloud_config) fn write_document(&mut self, text: &str) {
+        self.steps
+            .retain(|step| !matches!(step, Step::Write(file) if file.path == DOCUMENT));
+        self.write_private(DOCUMENT.to_owned(), text, Notify::Nothing);
+    }
+
     /// Writes a file that only root can read.
     pub(super) fn write_private(&mut self, path: String, text: &str, notify: Notify) {
         self.steps.push(Step::Write(File {

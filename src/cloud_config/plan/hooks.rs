@@ -3,12 +3,18 @@
 use std::collections::BTreeMap;
 
 use super::step::{Notify, Plan, Step};
+use crate::agent::hook::OPT_IN_FILE;
 use crate::cloud_config::check::{HookChanges, Verb};
+use crate::cloud_config::document::{Document, HooksFrom};
 use crate::cloud_config::hook_record::{self, HookFile};
-use crate::cloud_config::paths::{self, HOOK_RECORD};
+use crate::cloud_config::paths::{self, HOOK_DIRECTORY, HOOK_RECORD};
+use crate::cloud_config::report::Report;
 
 /// The service that runs all hooks.
 const HOOKS_SERVICE: &str = "etcd-hooks.service";
+
+/// The first line of an opt-in file that comes from a document. A file without it was written by an operator.
+const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change coreos.hooks-from in the cloud-config instead.\n";
 
 impl Plan {
     /// Writes the hooks of the document and removes those that it no longer has.
@@ -46,6 +52,64 @@ impl Plan {
             });
         }
         self.queue_hook_services(hooks);
+    }
+
+    /// Writes the file by which the host opts in to hooks from keys, or removes the file of an earlier document.
+    ///
+    /// The service is not restarted for a change, because it reads the file again by itself.
+    pub(in crate::cloud_config) fn add_hooks_from(
+        &mut self,
+        document: &Document,
+        read_file: &dyn Fn(&str) -> Option<String>,
+        report: &mut Report,
+    ) {
+        let path = format!("{HOOK_DIRECTORY}{OPT_IN_FILE}");
+        let existing = read_file(&path);
+        let is_generated = existing
+            .as_ref()
+            .is_some_and(|text| text.starts_with(OPT_IN_HEADER));
+
+        match &document.hooks_from {
+            HooksFrom::OptIn(text) => {
+                self.write(
+                    path,
+                    [OPT_IN_HEADER, text].concat().into_bytes(),
+                    Notify::Nothing,
+                );
+                self.keep_hook_service_running(document);
+            }
+            HooksFrom::Absent | HooksFrom::Empty(_) if is_generated => {
+                // Remove it first, because `write_files` may put a file of its own there.
+                let notify = Notify::Nothing;
+                self.steps.insert(0, Step::Remove { path, notify });
+            }
+            HooksFrom::Empty(position) if existing.is_some() => {
+                let message = format!(
+                    "hooks-from is empty, but {path} still opts this host in; remove that file to opt out"
+                );
+                report.warning(*position, message);
+                self.keep_hook_service_running(document);
+            }
+            HooksFrom::Absent if existing.is_some() => self.keep_hook_service_running(document),
+            HooksFrom::Absent | HooksFrom::Empty(_) | HooksFrom::Skipped => {}
+        }
+    }
+
+    /// Starts the service even if the document has removed its last local hook, unless the document gives it a command.
+    fn keep_hook_service_running(&mut self, document: &Document) {
+        let has_command = document.units.iter().any(|unit| {
+            let is_service = unit
+                .name
+                .as_ref()
+                .is_some_and(|name| name.value == HOOKS_SERVICE);
+            is_service && (unit.command.is_some() || unit.mask)
+        });
+
+        if !has_command {
+            self.services
+                .retain(|service| service.unit != HOOKS_SERVICE);
+            self.queue_unless_listed(String::from(HOOKS_SERVICE), Some(Verb::Start));
+        }
     }
 
     fn write_record<'h>(&mut self, hooks: impl IntoIterator<Item = &'h HookFile>) {

@@ -146,6 +146,15 @@ impl Plan {
         }));
     }
 
+    /// Enables a unit for all later boots.
+    pub(in crate::cloud_config) fn enable(&mut self, unit: &str) {
+        self.enables.retain(|enable| enable.unit != unit);
+        self.enables.push(Enable {
+            unit: unit.to_owned(),
+            runtime: false,
+        });
+    }
+
     /// Restarts a unit if it is running and its files changed, unless the document lists the unit.
     pub(super) fn restart_if_changed(&mut self, unit: &str) {
         self.queue_unless_listed(String::from(unit), None);

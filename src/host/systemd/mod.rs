@@ -17,7 +17,7 @@ pub use drop_ins::{check_environment, list_changed_variables};
 pub(crate) use drop_ins::{check_environment_files, parse_unit};
 pub(crate) use next_start::{NextStart, PACKAGED_UNIT, UnitFiles};
 pub use service::inspected_environment;
-pub(crate) use service::{check_inspected, member_name};
+pub(crate) use service::{ServiceOptions, check_inspected, member_name};
 pub use sockets::{SocketError, Sockets};
 
 /// The first word of the status of a member that has a leader. `etcdctl recover` reads it, also from earlier releases.

@@ -1,5 +1,6 @@
 //! The environment that `etcd.service` starts with, for commands that an operator runs beside it.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -12,6 +13,31 @@ use crate::host::Failure;
 
 const UNIT: &str = "etcd.service";
 const CREDENTIAL_STORE: &str = "/etc/credstore";
+
+/// The variables that the files of the service set.
+pub(crate) struct ServiceOptions {
+    pub(crate) values: BTreeMap<String, String>,
+    /// For each variable that comes from an environment file, the path of that file. Such a variable overrides every drop-in.
+    pub(crate) files: BTreeMap<String, String>,
+}
+
+impl ServiceOptions {
+    /// Reads the unit, its drop-ins and its environment files below `root`.
+    pub(crate) fn read(root: &Path) -> Self {
+        let unit = drop_ins::read_unit(root, UNIT);
+        let mut values = unit.variables;
+        let mut files = BTreeMap::new();
+
+        for path in unit.files {
+            let text = fs::read_to_string(root.join(path.trim_start_matches('/')));
+            for (name, value) in crate::environment_file::parse(&text.unwrap_or_default()) {
+                files.insert(name.clone(), path.clone());
+                values.insert(name, value);
+            }
+        }
+        Self { values, files }
+    }
+}
 
 /// Returns the variables of the service, and a note for the operator, if this is `etcd -print-config` or `etcd -check`
 /// without any other option on a host that has the unit.

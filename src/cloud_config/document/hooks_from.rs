@@ -1,0 +1,72 @@
+//! `coreos.hooks-from`: the prefixes whose keys this host runs as hooks.
+
+use serde_json::json;
+
+use crate::agent::hook::parse_opt_in;
+use crate::cloud_config::node::{Entry, Node, Value};
+use crate::cloud_config::report::{Position, Report};
+
+/// What a document says of hooks from keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::cloud_config) enum HooksFrom {
+    /// The section is not selected in this run.
+    #[default]
+    Skipped,
+    /// The document has no such section.
+    Absent,
+    /// The list at this position is empty.
+    Empty(Position),
+    /// The host opts in with this content of its file.
+    OptIn(String),
+}
+
+/// Reads a list of prefixes, or a mapping with `api` and `prefixes`. Every mistake is an error, because the section decides
+/// who becomes root on the host.
+pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
+    let Some((api, prefixes)) = read_settings(entry.value) else {
+        report.error(
+            entry.position,
+            "coreos.hooks-from must be a list such as [/hooks/web], or a mapping such as {api: v3, prefixes: [/hooks/web]}",
+        );
+        return HooksFrom::Skipped;
+    };
+    if prefixes.is_empty() {
+        return HooksFrom::Empty(entry.position);
+    }
+
+    // Write the values as JSON, which is valid YAML and keeps every character.
+    let text = format!("api: {}\nprefixes: {}\n", json!(api), json!(prefixes));
+    if let Err(error) = parse_opt_in(&text) {
+        report.error(entry.position, format!("coreos.hooks-from: {error}"));
+    }
+    HooksFrom::OptIn(text)
+}
+
+/// Returns the API and the prefixes, or `None` if the section has neither form.
+fn read_settings(section: &Node) -> Option<(&str, Vec<&str>)> {
+    let has_unknown_key = section.other_keys(&["api", "prefixes"]).next().is_some();
+    if has_unknown_key || section.find_duplicate().is_some() {
+        return None;
+    }
+
+    let api = section.get("api").map_or(Some("v2"), Node::scalar)?;
+    let Value::List(items) = &section.get("prefixes").unwrap_or(section).value else {
+        return None;
+    };
+    let prefixes = items.iter().map(Node::scalar).collect::<Option<_>>()?;
+    Some((api, prefixes))
+}
+
+/// Reports a `hooks-from` that is indented too little or too much. The host would otherwise start without its services.
+pub(super) fn report_misplaced(root: &Node, report: &mut Report) {
+    let etcd = root.get("coreos").and_then(|coreos| coreos.get("etcd"));
+
+    for entry in [root].into_iter().chain(etcd).flat_map(Node::quiet_entries) {
+        if entry.name == "hooks_from" {
+            report.error(
+                entry.position,
+                "hooks-from belongs directly below coreos; correct its indentation",
+            );
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The check that a join leaves none of the host's own data behind.
+//!
+//! The daemon never discards keys by itself. But it would find the conflict only after the restart, and then stay down or stay
+//! in its old cluster, long after the command has reported success.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use crate::bootstrap::{StoredMember, find_stored_member};
+use crate::cloud_config::merge::NAME;
+use crate::cloud_config::prepare::EtcdOptions;
+use crate::cluster::{Address, peer_address};
+use crate::config::validate::proxy::parse_mode;
+use crate::config::{has_snapshot, locate_data};
+use crate::host::systemd::sandbox::DATA_DIRECTORY;
+use crate::plural::counted;
+
+/// The options by which a host finds its cluster.
+const CLUSTER_OPTIONS: [&str; 4] = [
+    "ETCD_DISCOVERY",
+    "ETCD_INITIAL_CLUSTER",
+    "ETCD_PEERS",
+    "ETCD_PEERS_FILE",
+];
+
+/// A conflict between a document and the data of the host.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::cloud_config) enum Conflict {
+    #[error(
+        "cannot check {directory} for keys that would be lost: {cause}. To join without that data, stop etcd and move \
+         the directory away"
+    )]
+    Unreadable { directory: String, cause: String },
+    #[error(
+        "{directory} holds data of another etcd that has not been taken over; 'etcd -dry-run' checks it. To join without \
+         that data, stop etcd and move the directory away"
+    )]
+    ForeignData { directory: String },
+    #[error(
+        "this host would lose its own data: {directory} holds {contents}, and the document {change}. Save the keys with \
+         'etcdctl export'. To join without them, run 'systemctl stop etcd; mv {directory} {directory}.old', and repeat \
+         this command"
+    )]
+    WouldLose {
+        directory: String,
+        contents: String,
+        change: &'static str,
+    },
+    #[error(
+        "the data of this host belongs to the member {stored}, but the document names it {wanted}; set name: {stored}"
+    )]
+    Renamed { stored: String, wanted: String },
+}
+
+/// Checks that a restart with the `next` options keeps the data that the service has with its `current` options.
+pub(super) fn check(
+    root: &Path,
+    current: &EtcdOptions,
+    next: &EtcdOptions,
+) -> Result<(), Conflict> {
+    let directory = data_directory(current);
+    let Some(member) = read_member(root, directory)? else {
+        return Ok(());
+    };
+
+    if let Some(change) = find_destructive_change(&member, current, next) {
+        return Err(Conflict::WouldLose {
+            directory: directory.to_owned(),
+            contents: describe(&member),
+            change,
+        });
+    }
+
+    // Accept a name with a specifier such as %H, because the daemon then keeps its stored name.
+    match get(next, NAME) {
+        Some(wanted) if wanted != member.name && !wanted.contains('%') => Err(Conflict::Renamed {
+            stored: member.name,
+            wanted: wanted.to_owned(),
+        }),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn read_member(root: &Path, directory: &str) -> Result<Option<StoredMember>, Conflict> {
+    let unreadable = |cause: String| Conflict::Unreadable {
+        directory: directory.to_owned(),
+        cause,
+    };
+
+    let path = root.join(directory.trim_start_matches('/'));
+    match fs::read_dir(&path) {
+        Ok(_) => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(unreadable(error.to_string())),
+    }
+
+    let location = locate_data(&path, None);
+    if location.etcd_files.is_some() && !has_snapshot(&location.own) {
+        let directory = directory.to_owned();
+        return Err(Conflict::ForeignData { directory });
+    }
+    find_stored_member(&location.own).map_err(|failure| unreadable(failure.to_string()))
+}
+
+/// Describes the part of the `next` options with which the member cannot go on.
+fn find_destructive_change(
+    member: &StoredMember,
+    current: &EtcdOptions,
+    next: &EtcdOptions,
+) -> Option<&'static str> {
+    let is_worker =
+        get(next, "ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
+    let is_forced = get(next, "ETCD_FORCE").is_some_and(|value| {
+        !matches!(
+            value.to_lowercase().as_str(),
+            "0" | "f" | "false" | "no" | "off"
+        )
+    });
+
+    if is_worker {
+        Some("makes the host a worker")
+    } else if is_forced {
+        Some("sets force")
+    } else if Path::new(data_directory(current)) != Path::new(data_directory(next)) {
+        Some("has another data-dir")
+    } else if names_other_cluster(member, current, next) {
+        Some("names another cluster")
+    } else {
+        None
+    }
+}
+
+fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &EtcdOptions) -> bool {
+    if CLUSTER_OPTIONS.iter().all(|name| get(next, name).is_none()) {
+        return false;
+    }
+
+    let listed = list_peers(next);
+    let is_member = |address: &Address| {
+        member
+            .peers
+            .iter()
+            .any(|peer| peer.is_same_endpoint(address))
+    };
+
+    // A cluster of one can only grow: its member must be the one that founds the listed cluster.
+    if member.is_alone {
+        let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
+            .or(get(next, "ETCD_INITIAL_CLUSTER"))
+            .is_some();
+        let founder = listed.iter().min_by_key(|address| address.to_string());
+        let is_founder = founder.is_some_and(is_member) && (is_static_list || listed.len() == 1);
+        return !is_founder;
+    }
+
+    // Unchanged options need no match, because a token or a DNS name does not appear in the member list.
+    let is_unchanged = CLUSTER_OPTIONS
+        .iter()
+        .all(|name| get(current, name) == get(next, name));
+    let is_this_host = |address: &Address| {
+        member
+            .address
+            .as_ref()
+            .is_some_and(|own| own.is_same_endpoint(address))
+    };
+    let mut others = listed
+        .iter()
+        .filter(|address| !is_this_host(address))
+        .peekable();
+    let lists_only_this_host = !listed.is_empty() && others.peek().is_none();
+    !(is_unchanged || lists_only_this_host || others.any(is_member))
+}
+
+/// Returns the addresses in `peers` and in `initial-cluster`, whose items have the form `NAME=URL`.
+fn list_peers(options: &EtcdOptions) -> Vec<Address> {
+    ["ETCD_PEERS", "ETCD_INITIAL_CLUSTER"]
+        .iter()
+        .filter_map(|name| get(options, name))
+        .flat_map(|list| list.split(','))
+        .filter_map(|item| peer_address(item.rsplit('=').next()?.trim()).ok())
+        .collect()
+}
+
+fn describe(member: &StoredMember) -> String {
+    let members = counted(member.peers.len(), "member", "members");
+    if member.is_alone && member.client_keys == 0 {
+        return format!("a cluster of {members} with users, roles or leases");
+    }
+
+    let keys = counted(member.client_keys, "key", "keys");
+    format!("a cluster of {members} with {keys}")
+}
+
+fn data_directory(options: &EtcdOptions) -> &str {
+    get(options, "ETCD_DATA_DIR").map_or(DATA_DIRECTORY, |path| path.trim_end_matches('/'))
+}
+
+/// Returns the value of an option. As in the daemon, an empty value counts as unset.
+fn get<'a>(options: &'a EtcdOptions, name: &str) -> Option<&'a str> {
+    let value = options.get(name).map(|value| value.trim());
+    value.filter(|value| !value.is_empty())
+}

@@ -1,0 +1,97 @@
+//! `etcd-cloudinit --join`: brings a running server into a fleet.
+//!
+//! A join is an ordinary run with two additions. It refuses a document that would not take effect on this host, and it keeps
+//! the document where `etcd-cloudinit.service` finds it at each boot.
+
+mod data;
+
+use std::fs;
+use std::path::Path;
+
+use super::embedded;
+use super::form::{self, Form};
+use super::paths::DOCUMENT;
+use super::plan::Plan;
+use super::prepare::EtcdOptions;
+use super::report::{Report, Severity};
+use crate::host::systemd::{PACKAGED_UNIT, ServiceOptions};
+
+/// The units that must start at each boot.
+const BOOT_UNITS: [&str; 2] = ["etcd-cloudinit.service", PACKAGED_UNIT];
+
+/// The reason why a host cannot join with a document.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Refusal {
+    #[error("the document has no options in coreos.etcd, so it names no cluster to join")]
+    NoOptions,
+    #[error("etcd would not start with the document; correct the errors above")]
+    InvalidOptions,
+    #[error(
+        "the document has a coreos section both at the top level and in {DOCUMENT}; keep only one of them"
+    )]
+    TwoSections,
+    #[error("{0} is masked, so the next boot would ignore the document; run: systemctl unmask {0}")]
+    Masked(&'static str),
+    #[error("{variable} in {file} would override the document; remove that line")]
+    Overridden { variable: String, file: String },
+    #[error(transparent)]
+    Data(#[from] data::Conflict),
+}
+
+/// Checks that the host below `root` can run etcd with the options of a document.
+pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
+    if wanted.is_empty() {
+        return Err(Refusal::NoOptions);
+    }
+
+    // A boot applies invalid options and lets etcd explain them. Here an operator is waiting, so refuse them at once.
+    let findings = report.findings();
+    if findings
+        .iter()
+        .any(|finding| finding.severity == Severity::Error)
+    {
+        return Err(Refusal::InvalidOptions);
+    }
+
+    if let Some(unit) = BOOT_UNITS.into_iter().find(|unit| is_masked(root, unit)) {
+        return Err(Refusal::Masked(unit));
+    }
+
+    let service = ServiceOptions::read(root);
+    let mut next = wanted.clone();
+    for (variable, file) in &service.files {
+        let value = &service.values[variable];
+        let from_document = next.insert(variable.clone(), value.clone());
+        if from_document.is_some_and(|wanted| wanted != *value) {
+            return Err(Refusal::Overridden {
+                variable: variable.clone(),
+                file: file.clone(),
+            });
+        }
+    }
+
+    Ok(data::check(root, &service.values, &next)?)
+}
+
+/// Adds the steps that make later boots apply the same document.
+pub(super) fn keep_document(plan: &mut Plan, user_data: &[u8]) -> Result<(), Refusal> {
+    let content = match embedded::extract(user_data) {
+        Some(document) if document.has_rival => return Err(Refusal::TwoSections),
+        Some(document) => document.content,
+        None => user_data.to_vec(),
+    };
+    let Some(Form::CloudConfig(text)) = form::detect(&content, &mut Report::default()) else {
+        return Err(Refusal::NoOptions);
+    };
+
+    plan.write_document(&text);
+    for unit in BOOT_UNITS {
+        plan.enable(unit);
+    }
+    Ok(())
+}
+
+fn is_masked(root: &Path, unit: &str) -> bool {
+    let target = fs::read_link(root.join("etc/systemd/system").join(unit));
+    target.is_ok_and(|target| target == Path::new("/dev/null"))
+}

@@ -13,6 +13,9 @@ use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 /// The longest time by which another host's failure may come first and still count as simultaneous, in seconds.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
+/// The name that hooks report for the step in which their services must be announced again.
+const RETURN_STEP: &str = "return";
+
 /// A host's report of a failed change.
 pub(super) struct FailureReport<'a> {
     pub(super) group: &'a Group,
@@ -259,7 +262,8 @@ fn assign_blame(
             // Blame the change if `verify` passed before it, because the hook then manages a service that is not announced.
             Availability::Down => report.facts.was_failing != Some(false),
         };
-        if was_down && Rule::DownHostsFirst.applies() {
+        let is_excused = was_down || misses_only_foreign_services(state, participant, report);
+        if is_excused && Rule::DownHostsFirst.applies() {
             return Blame::Host(SetAside::WasDown);
         }
 
@@ -300,6 +304,27 @@ fn assign_blame(
     } else {
         Blame::Change(HaltKind::FailedTurn)
     }
+}
+
+/// Returns whether a turn has failed only for lack of instances that another failed hook of its host keeps down.
+fn misses_only_foreign_services(
+    state: &FleetState,
+    participant: &Participant,
+    report: &FailureReport<'_>,
+) -> bool {
+    let is_kept_down = |key: &String| {
+        state.hooks_of(report.host).any(|(group, other)| {
+            group != report.group && other.is_broken() && other.disrupted.contains(key)
+        })
+    };
+    let mut missing = state
+        .affected_instances(report.host, &participant.hook)
+        .filter(|(_, instance)| !instance.health.is_passing())
+        .peekable();
+
+    report.facts.failed_step == RETURN_STEP
+        && missing.peek().is_some()
+        && missing.all(|(key, _)| is_kept_down(key) && !participant.disrupted.contains(key))
 }
 
 /// Judges a healthy host's failure with values that the fleet has run before. A second one shows that they have become wrong.

@@ -4,8 +4,10 @@
 use super::observations::Evidence;
 use super::queue::{Answer, Queue};
 use super::steps::unregister;
-use crate::fleet::rollout::state::{FleetState, Health, Participant, ParticipantState, Priority};
-use crate::fleet::rollout::{Cause, Group, Refusal};
+use crate::fleet::rollout::state::{
+    FleetState, Health, Participant, ParticipantState, Priority, Redundancy,
+};
+use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
 /// Ends the halt of a rollout, and lets the hosts that were set aside try again.
 pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
@@ -39,6 +41,11 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
     let has_other_turn = state
         .hooks_of(host)
         .any(|(_, participant)| participant.has_turn());
+    let is_at_work = !state.is_silent(host)
+        && state.hooks_of(host).any(|(_, participant)| {
+            participant.state.phase() == Phase::Changing || participant.is_broken()
+        });
+
     state.update_host(host, |record| {
         record.reboot = None;
         if let Some(absence) = &mut record.absence {
@@ -49,9 +56,11 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Keep the record of a takeover, because the host would otherwise wait for its role to return.
-            if instance.health.is_remembered() && !instance.health.is_announced() && !has_other_turn
-            {
+            // Keep the record of a past or pending takeover, because the host would otherwise wait for its role to return.
+            let may_be_taken_over =
+                is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
+            let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
+            if is_missing && !may_be_taken_over && !has_other_turn {
                 instance.health = Health::Released;
             }
         }

@@ -154,3 +154,16 @@ fn a_role_that_moved_before_the_raise_is_no_loss_once_the_turn_has_passed() {
         assert_eq!(site.ask("b", 2) == "ok", !halts, "{announcing}");
     }
 }
+
+#[test]
+fn a_primary_that_is_released_in_its_turn_learns_of_a_later_takeover() {
+    let mut site = Site::new(6, "a b");
+    site.report("a", Announced);
+    assert_eq!(site.ask("a", 2), "ok");
+    site.report("a", Down);
+    site.release("a", site.revision());
+    site.wait(1);
+
+    site.report("b", Announced);
+    assert_eq!(site.table.state().own("a").taken_over, ["services/web/a"]);
+}

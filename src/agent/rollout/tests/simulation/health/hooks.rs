@@ -35,6 +35,8 @@ pub(super) struct Hook {
     pub(super) was_failing: Option<bool>,
     /// Whether the command of a failed rollback has succeeded.
     pub(super) has_run_rollback: bool,
+    /// The step in which its last change has failed, as far as the rules depend on it.
+    pub(super) failed_step: &'static str,
     pub(super) is_restart_queued: bool,
     progress: Progress,
     pub(super) machine: Option<Machine>,
@@ -202,6 +204,7 @@ impl World {
             has_never_passed: hook.good.is_none(),
             affected: self.names_services(id).then(|| Vec::from_iter(names)),
             was_failing: hook.was_failing,
+            failed_step: hook.failed_step.to_owned(),
             ..HookFacts::default()
         };
         self.hooks[id].machine().describe(facts, now);

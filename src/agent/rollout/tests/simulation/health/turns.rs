@@ -282,6 +282,10 @@ impl World {
         let now = self.instant();
         let hook = &mut self.hooks[id];
         hook.response_deadline = None;
+        if !running.is_rollback {
+            let is_return = matches!(end, TurnEnd::NotBack(_));
+            hook.failed_step = if is_return { "return" } else { "" };
+        }
 
         let outcome = match end {
             TurnEnd::Passed | TurnEnd::PassedWithout(_) => {

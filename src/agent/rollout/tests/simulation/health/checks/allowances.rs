@@ -1,5 +1,6 @@
 //! Everything that the checks tolerate: the time that the cluster needs to notice something, and the limits of the rules.
 
+use super::super::announcers::Life;
 use super::super::cluster::TICK_INTERVAL;
 use super::super::config::{Effect, Service};
 use super::super::hosts::Release;
@@ -246,7 +247,9 @@ impl World {
     /// Returns whether a former primary may wait for its role although another host has it, because the cluster has lost the
     /// records of its turn. It then needs its rollback, or a switchover.
     pub(crate) fn may_miss_takeover(&self, hook: usize) -> bool {
-        self.may_lack_earlier_health(hook)
+        let host = &self.judge.hosts[self.hooks[hook].host];
+        let lost_at = host.forgotten_at.max(self.judge.records_lost_at);
+        lost_at >= self.judge.grants[hook].first_time
             && self.hooks[hook]
                 .owed
                 .iter()
@@ -480,7 +483,15 @@ impl World {
 
         // If one of several services was down already, nothing shows that it belongs to the hook.
         let is_ambiguous = self.list_affected(id).len() > 1 && !self.judge.grants[id].was_healthy;
+
+        // No check can notice a death after the next turn has begun to stop the announcer.
+        let has_died_unchecked = hook.instance.is_some_and(|instance| {
+            let died_at = self.judge.instances[instance].killed.start;
+            matches!(self.instances[instance].announcer.life, Life::Stopping { since, .. } if since < died_at)
+        });
+
         is_ambiguous
+            || has_died_unchecked
             || had_other_turn
             || self.was_away(hook.host, granted)
             || self.judge.deployments[hook.deployment].resumed_at >= granted

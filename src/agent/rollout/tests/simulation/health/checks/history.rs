@@ -47,6 +47,8 @@ pub(super) struct HostHistory {
     pub(super) drained_at: Millis,
     /// The last time at which an operator drained, released or forgot it, which ends its turns.
     pub(super) dismissed_at: Millis,
+    /// The last time at which an operator forgot it, or released it while it was unreachable.
+    pub(super) forgotten_at: Millis,
     pub(super) reboot: Grant,
 }
 
@@ -228,8 +230,13 @@ impl World {
         self.judge.hosts[host].dismissed_at = self.now;
     }
 
-    pub(super) fn note_release(&mut self, host: usize) {
-        self.judge.hosts[host].dismissed_at = self.now;
+    pub(super) fn note_release(&mut self, host: usize, is_forgotten: bool) {
+        let history = &mut self.judge.hosts[host];
+        history.dismissed_at = self.now;
+        if is_forgotten || history.disconnected_at + REPORT_LAG + STEP >= self.now {
+            history.forgotten_at = self.now;
+        }
+
         for id in self.hosts[host].instances.clone() {
             self.forget_instance(id);
         }

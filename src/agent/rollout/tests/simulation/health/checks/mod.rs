@@ -162,7 +162,7 @@ impl World {
                 | Change::ReleaseHost { host, .. }
                 | Change::Forget(host),
                 _,
-            ) => self.note_release(self.find_host(host)),
+            ) => self.note_release(self.find_host(host), matches!(change, Change::Forget(_))),
             (Change::Resume { group, .. }, _) => self.note_resume(group),
             _ => {}
         }

@@ -31,7 +31,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Timeout for the leader's response to a forwarded request: a little longer than the leader's own.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(7);
+pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The maximum number of redirects; a member that knows the leader sends one.
 const REDIRECTS_MAX: usize = 4;

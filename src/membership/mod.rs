@@ -24,6 +24,7 @@ mod coordination;
 pub(crate) mod coordinator_access;
 pub(crate) mod enrolment;
 pub mod join;
+mod links;
 pub mod members_file;
 mod permit;
 pub(crate) mod presence;

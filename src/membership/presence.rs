@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use super::Administration;
 use super::admin::Leader;
-use super::client::send_to_leader;
+use super::client::FORWARD_TIMEOUT;
+use super::requests::decode_response;
 use crate::access::hosts::KeyId;
 use crate::cluster::Refusal;
 
@@ -57,8 +58,15 @@ impl Administration {
         let Leader::Other(leader) = self.find_leader(false)? else {
             return Ok(None);
         };
+        let unavailable = || Refusal::Unavailable(format!("leader {} unavailable", leader.name));
+
+        let request = request.encode();
+        let links = &self.reports.links;
         // Boxed: a link takes kilobytes.
-        let response = Box::pin(send_to_leader(&self.local, &leader, &request.encode())).await?;
-        Ok(Some(response == "true"))
+        let asking = Box::pin(links.ask(&self.local, &leader, &request, FORWARD_TIMEOUT));
+        let (response, _) = asking.await.ok_or_else(unavailable)?;
+
+        let (json, _) = decode_response(&response).ok_or_else(unavailable)?;
+        Ok(Some(json? == b"true"))
     }
 }

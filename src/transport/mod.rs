@@ -39,6 +39,7 @@ use tokio::sync::OwnedSemaphorePermit;
 pub use handshake::dial::{DialError, Link, dial};
 pub use handshake::known_members::KnownMembers;
 pub use inbound::listener::Listener;
+pub(crate) use inbound::listener::REQUEST_LINK_IDLE_MAX;
 pub(crate) use inbound::port::ForeignMember;
 pub use inbound::port::PeerPort;
 pub(crate) use inbound::port::TlsMode;

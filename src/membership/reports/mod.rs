@@ -25,6 +25,7 @@ pub(crate) use self::changes::watch_own_report;
 use self::completeness::Availability;
 pub(crate) use self::outputs::FailureId;
 use self::outputs::Outputs;
+use super::links::RequestLinks;
 use super::requests::decode_response;
 use crate::access::hosts::KeyId;
 use crate::access::{Need, Principal};
@@ -35,8 +36,8 @@ use crate::fleet::report::own::Reporter;
 use crate::fleet::report::table::{Full, HeardReport, SharedEntry, Table};
 use crate::fleet::report::view::{self, Enrolment, Host, Presence, Role, View};
 use crate::fleet::report::{self, Heartbeat, RefusedHost, Report, to_json};
+use crate::transport::Local;
 use crate::transport::timeouts::scaled;
-use crate::transport::{Local, Purpose, dial};
 
 /// The first byte of an administrative request for reports. An earlier release refuses it as invalid.
 pub(super) const READ_REPORTS: u8 = 6;
@@ -62,6 +63,7 @@ const GUEST_DIRECTORY: &str = "/_etcd/reports";
 pub(crate) struct Reports {
     handle: Handle,
     local: Local,
+    pub(super) links: RequestLinks,
     /// None for a member that is embedded in another service.
     own: Option<Arc<Reporter>>,
     table: Mutex<Table>,
@@ -142,6 +144,7 @@ impl Reports {
         Arc::new(Self {
             handle,
             local,
+            links: RequestLinks::default(),
             own,
             table: Mutex::default(),
             sightings: Mutex::default(),
@@ -458,15 +461,10 @@ impl Reports {
         query: &Query,
     ) -> Result<(T, Instant), ExchangeError> {
         use ExchangeError::{Outdated, Unreachable};
-        let address = peer_address(&member.peer_url).map_err(|_| Unreachable)?;
-        let expected = Some((member.id, member.key));
-        let link = dial(&self.local, expected, &address, Purpose::Administration).await;
-        let link = link.map_err(|_| Unreachable)?;
-        let (request, asked) = (
-            [vec![READ_REPORTS], to_json(query)].concat(),
-            Instant::now(),
-        );
-        let response = link.ask(&request, TIMEOUT).await.map_err(|_| Unreachable)?;
+
+        let request = [vec![READ_REPORTS], to_json(query)].concat();
+        let asking = Box::pin(self.links.ask(&self.local, member, &request, TIMEOUT));
+        let (response, asked) = asking.await.ok_or(Unreachable)?;
         match decode_response(&response).ok_or(Unreachable)? {
             (Ok(json), _) => Ok((
                 serde_json::from_slice(json).map_err(|_| Unreachable)?,

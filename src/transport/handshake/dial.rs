@@ -221,6 +221,15 @@ impl Link {
     /// - [`Failure::Unreachable`]: the link was lost, or the timeout passed.
     /// - [`Failure::Answer`]: the response is not one.
     pub async fn ask(mut self, request: &[u8], time_limit: Duration) -> Result<Bytes, Failure> {
+        self.exchange(request, time_limit).await
+    }
+
+    /// Does the same as [`Link::ask`], and leaves the link open. After an error or a cancellation, the link must be dropped.
+    pub(crate) async fn exchange(
+        &mut self,
+        request: &[u8],
+        time_limit: Duration,
+    ) -> Result<Bytes, Failure> {
         let end = Instant::now() + scaled(time_limit);
         self.stream.send(Kind::Request, request).await?;
         let left = end.saturating_duration_since(Instant::now());

@@ -39,6 +39,9 @@ const UNHANDLED_KIB_MAX: usize = FRAME_BYTES_MAX / 1024 + 1;
 /// The longest body of a request, in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 
+/// The time for which a member's link stays open for a further administrative request.
+pub(crate) const REQUEST_LINK_IDLE_MAX: Duration = Duration::from_secs(15);
+
 /// Accepts the links of one member's peers.
 pub struct Listener {
     local: Local,
@@ -367,8 +370,8 @@ impl Listener {
         stream.send(Kind::Stored, &[]).await
     }
 
-    async fn serve_request(&self, caller: Caller, ticket: Ticket) -> Result<(), Ended> {
-        let mut stream = caller.stream;
+    async fn serve_request(&self, mut caller: Caller, ticket: Ticket) -> Result<(), Ended> {
+        let stream = &mut caller.stream;
         stream.set_frame_bytes_max(REQUEST_BYTES_MAX);
         // A request that arrives byte by byte has no more time than another one.
         let receiving = timeout(scaled(HELLO_TIMEOUT), stream.next(scaled(HELLO_TIMEOUT)));
@@ -380,22 +383,36 @@ impl Listener {
         };
         // The request has its proof in it, which is checked before anything else.
         drop(ticket);
+        self.respond(&mut caller, frame).await?;
+
+        while caller.hello.purpose == Purpose::Administration {
+            let frame = caller.stream.next(REQUEST_LINK_IDLE_MAX).await?;
+            // Check the caller again, because it may have been removed since its last request.
+            if self.check(&caller).is_err() {
+                break;
+            }
+            self.respond(&mut caller, frame).await?;
+        }
+
+        let _ = caller.stream.shut_down().await;
+        Ok(())
+    }
+
+    async fn respond(&self, caller: &mut Caller, frame: Frame) -> Result<(), Ended> {
         if frame.kind != Kind::Request {
             let what = "a frame that is not a request";
             return Err(FrameError::from(Malformed::Impossible(what)).into());
         }
         let response = (self.handlers.answer)(Request {
             purpose: caller.hello.purpose,
-            caller: caller.hello.identity,
+            caller: caller.hello.identity.clone(),
             binding: caller.binding,
             source: caller.source,
             is_loopback: caller.is_loopback,
-            certificate: stream.certificate(),
+            certificate: caller.stream.certificate(),
             body: frame.body,
         });
-        stream.send(Kind::Answer, &response.await).await?;
-        let _ = stream.shut_down().await;
-        Ok(())
+        caller.stream.send(Kind::Answer, &response.await).await
     }
 
     /// Logs the end of a link: a warning if the peer broke the protocol. A peer that merely disconnects

@@ -23,8 +23,8 @@ use crate::membership::reports::Reports;
 use crate::store::Store;
 use crate::store::codec::encode_record_change;
 
-/// The longest time between a change of the drains and the response to those who wait for one.
-const DRAIN_DELAY: Duration = Duration::from_millis(100);
+/// The longest time between the loss of the leader and the response to those who wait for a change of the drains.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Service {
     /// Returns the rollouts whose keys the caller may read, and for root the drains. Linearizable.
@@ -107,8 +107,12 @@ impl Service {
             let _ = tokio::time::timeout(limit, async {
                 // Only the oldest waiter polls. A change that ends a later wait ends its wait too.
                 let _poller = self.drain_poller.lock().await;
+                let mut records = self.handle.watch_records();
                 while !has_ended() {
-                    tokio::time::sleep(DRAIN_DELAY).await;
+                    tokio::select! {
+                        Ok(()) = records.changed() => {}
+                        () = tokio::time::sleep(LEADER_CHECK_INTERVAL) => {}
+                    }
                 }
             })
             .await;

@@ -9,6 +9,7 @@ use tokio::time::{sleep, timeout};
 use tracing::error;
 
 use super::entries::to_entries;
+use super::hook_cache::HookCache;
 use crate::access::Author;
 use crate::cluster::Refusal;
 use crate::consensus::authorship::find_author;
@@ -19,7 +20,7 @@ use crate::fleet::rollout::{self, Change, FleetRequest, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
 use crate::membership::coordinator_access::FleetReply;
 use crate::membership::reports::Reports;
-use crate::service::observations::{observe_fleet, observe_hooks};
+use crate::service::observations::observe_fleet;
 use crate::service::reboot_lock::holds_reboot_lock;
 use crate::service::unix_time;
 use crate::store::codec::{encode_authored, encode_decision};
@@ -62,6 +63,7 @@ pub(super) struct LeaderCoordinator {
 struct TermCoordinator {
     term: u64,
     coordinator: Coordinator,
+    hooks: HookCache,
 }
 
 impl LeaderCoordinator {
@@ -144,7 +146,7 @@ impl LeaderCoordinator {
         if current.term != term {
             *current = TermCoordinator {
                 term,
-                coordinator: Coordinator::default(),
+                ..TermCoordinator::default()
             };
         }
 
@@ -176,8 +178,7 @@ impl LeaderCoordinator {
             )));
         }
 
-        let decision = match self.evaluate(&mut current.coordinator, &store, table.state(), request)
-        {
+        let decision = match self.evaluate(current, &store, table.state(), request) {
             Ok(decision) => decision,
             Err(refusal) => return Ok(refusal.into()),
         };
@@ -201,7 +202,7 @@ impl LeaderCoordinator {
 
     fn evaluate(
         &self,
-        coordinator: &mut Coordinator,
+        current: &mut TermCoordinator,
         store: &Store,
         state: &FleetState,
         request: Option<&FleetRequest>,
@@ -215,9 +216,9 @@ impl LeaderCoordinator {
             find_failing_follower: &|key| fleet.find_failing_follower(key),
             holds_reboot_lock: &|host| holds_reboot_lock(store, host),
             history: store,
-            hook_reports: &observe_hooks(store, &self.reports),
+            hook_reports: current.hooks.observe(store, state, &self.reports),
         };
-        coordinator.decide(state, &observed, request)
+        current.coordinator.decide(state, &observed, request)
     }
 
     /// Commits an entry. One that times out may still be applied, but the next decision then fails on its revision.
@@ -240,8 +241,11 @@ impl LeaderCoordinator {
         has_records
             || self.reports.list_heard().into_iter().any(|heard| {
                 let items = &heard.report.items;
-                let has_state_hook = items.hooks.iter().any(|hook| hook.progress.is_some());
-                !items.services.is_empty() || has_state_hook && self.has_new_change()
+                let follows_changes = items
+                    .hooks
+                    .iter()
+                    .any(|hook| hook.progress.is_some() || hook.hooks_from.is_some());
+                !items.services.is_empty() || follows_changes && self.has_new_change()
             })
     }
 

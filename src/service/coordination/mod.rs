@@ -2,6 +2,7 @@
 //! and commits the decision as one or more log `entries`.
 
 mod entries;
+mod hook_cache;
 mod leader;
 
 use std::sync::Arc;

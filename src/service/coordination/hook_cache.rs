@@ -1,0 +1,56 @@
+//! The state hooks of the last decision, so that the ticks of an idle fleet do not copy them from the reports again.
+
+use std::sync::Arc;
+
+use crate::fleet::report::table::HeardReport;
+use crate::fleet::rollout::coordinator::HookReports;
+use crate::fleet::rollout::state::FleetState;
+use crate::membership::reports::Reports;
+use crate::service::observations::observe_hooks;
+use crate::store::Store;
+
+/// The last result of [`observe_hooks`].
+#[derive(Default)]
+pub(super) struct HookCache {
+    hooks: HookReports,
+    /// The reports that the result is from; none if the result may not be reused.
+    heard: Option<Vec<HeardReport>>,
+}
+
+impl HookCache {
+    /// Returns the state hooks in the current reports.
+    pub(super) fn observe(
+        &mut self,
+        store: &Store,
+        state: &FleetState,
+        reports: &Reports,
+    ) -> &HookReports {
+        // The verdict on a change also depends on the current rights of each host, which the reports do not show.
+        let has_open_change = store.last_key_change_id() > state.last_change
+            || state.list_changes_in_progress().next().is_some();
+        let is_steady =
+            !has_open_change && reports.can_judge_silence() && !reports.may_lack_hosts(store);
+
+        let heard = reports.list_heard();
+        let is_unchanged = self.heard.as_ref().is_some_and(|known| {
+            known.len() == heard.len()
+                && known.iter().zip(&heard).all(|(old, new)| is_same(old, new))
+        });
+        if !is_steady || !is_unchanged {
+            self.hooks = observe_hooks(store, reports);
+            // Compare the silence with the result, because a heartbeat may have arrived between the two listings.
+            let is_consistent = heard.iter().all(|host| {
+                let observed = self.hooks.hosts.get(&host.report.name);
+                observed.is_some_and(|observed| observed.is_silent == host.is_silent())
+            });
+            self.heard = (is_steady && is_consistent).then_some(heard);
+        }
+        &self.hooks
+    }
+}
+
+fn is_same(old: &HeardReport, new: &HeardReport) -> bool {
+    // This member stores its own report anew for each listing.
+    let has_same_report = Arc::ptr_eq(&old.report, &new.report) || old.report == new.report;
+    has_same_report && old.is_silent() == new.is_silent()
+}

@@ -19,7 +19,7 @@ use crate::host::stderr::{self, escape_controls};
 /// The longest time for one check.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a long poll, which the daemon ends after 30 s.
+/// The timeout of a poll, which the daemon ends after 30 s. Each [`DrainWatch::confirm`] restarts it.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay after a request that failed, and the shortest time between two checks.
@@ -73,6 +73,8 @@ pub(crate) struct DrainWatch {
     state: watch::Sender<HostState>,
     /// The name of this host, once it is known. Held during a check, so that an older result does not replace a newer one.
     name: Mutex<Option<String>>,
+    /// The revision of the last change of any drain, as the last shared renewal has found it.
+    confirmations: watch::Sender<u64>,
     /// The warning that drains have no effect; none for a command that ignores them anyway.
     warning: Option<Once>,
 }
@@ -197,6 +199,7 @@ impl DrainWatch {
             daemon,
             state: watch::Sender::new(state),
             name: Mutex::default(),
+            confirmations: watch::Sender::default(),
             warning: Some(Once::new()),
         }
     }
@@ -231,6 +234,11 @@ impl DrainWatch {
             .subscribe()
             .wait_for(|state| *state == HostState::Active)
             .await;
+    }
+
+    /// Records the revision of the last change of any drain, which must be current. This replaces the periodic check.
+    pub(crate) fn confirm(&self, revision: u64) {
+        self.confirmations.send_replace(revision);
     }
 
     /// Updates the state by a linearizable read.
@@ -278,12 +286,15 @@ impl DrainWatch {
         let Some(daemon) = &self.daemon else {
             return pending().await;
         };
+
+        let mut confirmations = self.confirmations.subscribe();
         loop {
             match self.read(daemon, CHECK_TIMEOUT).await {
                 // The poll is only a trigger: a member that lags behind may respond to it.
                 Ok(Checked::ByDaemon(HostDrains { revision, .. })) => {
-                    let poll = timeout(POLL_TIMEOUT, daemon.client.wait_for_own_drains(revision));
-                    let _ = tokio::join!(poll, sleep(RETRY_AFTER));
+                    let is_confirmed = confirmations.borrow_and_update().has_changed();
+                    let poll = self.wait_for_change(&daemon.client, revision, is_confirmed);
+                    tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
                 // Only here: the limit of another check may be too short to conclude that.
@@ -292,6 +303,25 @@ impl DrainWatch {
                 }
                 Ok(Checked::ByOtherMember(_)) | Err(_) => sleep(RETRY_AFTER).await,
             }
+        }
+    }
+
+    /// Waits until a drain may have changed after `revision`, or until neither the daemon nor a renewal has ruled that out for
+    /// [`POLL_TIMEOUT`].
+    async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
+        let mut confirmations = self.confirmations.subscribe();
+        let confirming = async {
+            while timeout(POLL_TIMEOUT, confirmations.changed()).await.is_ok() {
+                if *confirmations.borrow_and_update() > revision {
+                    break;
+                }
+            }
+        };
+
+        tokio::select! {
+            _ = daemon.wait_long_for_own_drains(revision), if expects_confirmations => {}
+            _ = daemon.wait_for_own_drains(revision), if !expects_confirmations => {}
+            () = confirming => {}
         }
     }
 }

@@ -5,16 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::Method;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
 use crate::cluster::Address;
 use crate::fleet::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
+use crate::net::http::Connection;
 use crate::net::tls::Connector;
+use crate::net::{ConnectOptions, ProxyRule};
+use crate::tick::next_tick;
 use crate::transport::http;
 
 /// The time between two pushes of an unchanged status; also the timeout of a push.
@@ -62,6 +65,8 @@ impl Publisher {
 async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiver<(Items, u16)>) {
     let mut is_open = changes.changed().await.is_ok();
     let (daemon, mut socket) = (client.local_daemon(), None);
+    let mut connection = None;
+
     while is_open {
         if socket.is_none() {
             // The daemon may start later than this process.
@@ -70,20 +75,53 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
         let (items, ttl) = changes.borrow_and_update().clone();
         let source = source.clone();
         if let Some(socket) = &socket {
-            let _ = push_to(socket, &Push { source, ttl, items }).await;
+            let json = to_json(&Push { source, ttl, items }).into();
+            let pushing = push_again(connection.take(), socket, json);
+            connection = timeout(INTERVAL, pushing).await.ok().flatten();
         }
-        is_open = ttl > 0 && !matches!(timeout(INTERVAL, changes.changed()).await, Ok(Err(_)));
+        is_open = ttl > 0
+            && !matches!(
+                timeout_at(next_tick(INTERVAL), changes.changed()).await,
+                Ok(Err(_))
+            );
     }
+}
+
+/// Pushes a status on the connection of the last push or, if that fails, on a new one. Returns the connection for the next.
+async fn push_again(last: Option<Connection>, socket: &Address, json: Bytes) -> Option<Connection> {
+    if let Some(connection) = last
+        && let Some(connection) = push_on(connection, json.clone()).await
+    {
+        return Some(connection);
+    }
+
+    let options = ConnectOptions {
+        timeout: INTERVAL,
+        keepalive: None,
+    };
+    let opened = Connection::open(socket, &Connector::default(), &ProxyRule::Direct, options).await;
+    push_on(opened.ok()?, json).await
+}
+
+/// Pushes a status, and returns the connection if the daemon has accepted the status.
+async fn push_on(mut connection: Connection, json: Bytes) -> Option<Connection> {
+    let request = hyper::Request::put(STATUS_PATH)
+        .body(Full::new(json))
+        .ok()?;
+    let response = connection.send(request).await.ok()?;
+    if !response.status().is_success() {
+        return None;
+    }
+
+    response.into_body().collect().await.ok()?;
+    Some(connection)
 }
 
 /// Pushes a status once.
 pub(crate) async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
     let socket = LocalDaemon::find(endpoints).socket();
-    push_to(&socket.ok_or_else(unknown_socket)?, push).await
-}
-
-async fn push_to(socket: &Address, push: &Push) -> io::Result<()> {
-    let response = send(socket, Method::PUT, STATUS_PATH, to_json(push)).await;
+    let socket = socket.ok_or_else(unknown_socket)?;
+    let response = send(&socket, Method::PUT, STATUS_PATH, to_json(push)).await;
     response.map(drop)
 }
 

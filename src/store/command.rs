@@ -6,8 +6,9 @@ use bytes::Bytes;
 
 use super::{AlarmChange, ClusterTime, Content, HistoryCommand, Path, Transaction, WallTime, mvcc};
 use crate::access::hosts::HostChange;
-use crate::access::{Author, Change};
+use crate::access::{Author, Change, Principal};
 use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
+use crate::fleet::renewal::Renewal;
 use crate::fleet::rollout::state::RecordUpdate;
 
 /// The condition of a compare command; a field that is absent matches any file.
@@ -293,6 +294,12 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         renewals: mvcc::Renewals,
     },
+    /// The renewal of several announced keys.
+    KeyRenewals {
+        stamp: ClusterTime,
+        id: Option<CommandId>,
+        command: KeyRenewals,
+    },
     /// A change of the join permits.
     Permits {
         stamp: ClusterTime,
@@ -342,6 +349,7 @@ impl LogEntry {
             | Self::Raise { id, .. }
             | Self::V3 { id, .. }
             | Self::Renewals { id, .. }
+            | Self::KeyRenewals { id, .. }
             | Self::Permits { id, .. }
             | Self::Hosts { id, .. }
             | Self::Records { id, .. }
@@ -359,6 +367,16 @@ impl LogEntry {
         }
         (None, self)
     }
+}
+
+/// The command that renews announced keys of both keyspaces.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct KeyRenewals {
+    /// The caller, whose rights to the v3 keys are checked when the command is applied.
+    pub(crate) caller: Principal,
+    /// The hash of the access rules under which a member has authorized the v2 keys, as in a [`Check`].
+    pub(crate) rules: u64,
+    pub(crate) renewals: Vec<Renewal>,
 }
 
 /// The command that stores a decision of the coordinator. It has no effect unless all its conditions hold.

@@ -44,7 +44,7 @@ pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
 pub(crate) use audit::{HistoryCommand, HistoryOrder, LoggedChange};
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
-pub(crate) use command::{FleetDecision, LogEntry, VersionRaise};
+pub(crate) use command::{FleetDecision, KeyRenewals, LogEntry, VersionRaise};
 pub use encoding::binary::Malformed;
 pub use error::{Code, Error};
 pub use event::{Action, Event, NodeView};
@@ -315,6 +315,11 @@ impl Store {
         self.tree
             .get(path)
             .is_some_and(tree::node::Node::is_directory)
+    }
+
+    /// Returns a counter of the v2 events. Unlike the index, it leaves out renewals, and differs between members.
+    pub(crate) fn event_counter(&self) -> u64 {
+        self.history.pushed
     }
 
     /// The past events that match `interest`, from index `since`. If there are more than `limit`, or more than

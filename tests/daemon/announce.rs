@@ -252,7 +252,7 @@ fn a_v3_key_is_renewed_in_place_returns_after_an_outage_and_expires_after_a_cras
     let mut steady = start(&cluster, "steady", &["--api=v3", "--ttl=9"]);
     steady.wait_until_said("announcing");
     let first = written(&cluster);
-    steady.wait_until_said("/v3/lease/keepalive");
+    steady.wait_until_said("/v2/self/renewal");
     assert!(!first.is_null() && written(&cluster) == first);
     assert_eq!(index(&cluster), None);
     steady.stop(0);

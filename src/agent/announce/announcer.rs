@@ -15,6 +15,7 @@ use super::health::{Health, Reason};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use super::lease_watch::LeaseWatch;
 use super::settling::{Settling, Transition};
+use super::sharing::SharedRenewal;
 use super::status::AnnouncerStatus;
 use crate::agent::drain::{DrainWatch, HostState};
 use crate::client::{Client, v3};
@@ -91,6 +92,7 @@ pub(super) struct Announcer<'a, 'c, K> {
     /// None until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
+    sharing: SharedRenewal,
     /// The position of the last successful update.
     sighting: Sighting,
     /// The watch for the removal of the announced key.
@@ -110,6 +112,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             connect,
             keyspace: None,
             claim: Claim::default(),
+            sharing: SharedRenewal::default(),
             sighting: Sighting::default(),
             removal: None,
             next_reaction: Instant::now(),
@@ -150,6 +153,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
             match result {
                 Ok(left) => {
+                    next = self.sharing.take_due().unwrap_or(next);
                     self.report_goal(goal, left);
                     if goal == Goal::Stopped {
                         return Ok(());
@@ -191,6 +195,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         if let Some(removal) = &mut self.removal {
             let is_removed = removal.await;
             self.removal = None;
+            // The next watch needs the position of a read.
+            self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
                 self.next_reaction = Instant::now() + RETRY_AFTER;
@@ -287,9 +293,20 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     }
 
     async fn announce(&mut self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+        let AnnouncerParts {
+            client,
+            entry,
+            drain,
+            ..
+        } = self.parts;
+        if let Some(receipt) = self.sharing.renew(client, entry).await? {
+            drain.confirm(receipt.drains);
+            return Ok(());
+        }
+
         if !self.claim.is_made() || !self.keep(keyspace).await? {
             if self.claim.is_made() {
-                let key = self.parts.entry.key;
+                let key = entry.key;
                 self.report(format!(
                     "{key} has expired or was changed; writing it again"
                 ));
@@ -310,6 +327,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 .settling
                 .begin(Transition::Return, keyspace.changed_at());
             self.claim.make();
+            self.sharing.begin(client, keyspace.own_index());
         } else if keyspace.sighting().is_restored_since(&self.sighting) {
             // The watch of the old cluster fails, and would be missing until the next renewal.
             self.removal = None;
@@ -343,7 +361,10 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let found = self.read(keyspace).await?;
             match self.claim.keep(found) {
                 None => return Ok(true),
-                Some(Action::Renew) if keyspace.renew().await? => return Ok(true),
+                Some(Action::Renew) if keyspace.renew().await? => {
+                    self.sharing.begin(self.parts.client, keyspace.own_index());
+                    return Ok(true);
+                }
                 Some(Action::Renew) => {}
                 Some(Action::Write | Action::Remove) => break,
             }
@@ -353,6 +374,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     async fn withdraw(&mut self, keyspace: &mut K) -> Result<Option<String>, AnnounceFailure> {
         self.removal = None;
+        self.sharing.end();
+
         let mut found = self.read(keyspace).await?;
         while self.claim.give_up(found) == Some(Action::Remove) && !keyspace.remove().await? {
             found = self.read(keyspace).await?;

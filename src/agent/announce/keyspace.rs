@@ -65,6 +65,9 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Renews the own write. Returns false if it is gone.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
+    /// Returns the index or revision of the key that was just written or renewed; none if its renewals cannot be shared.
+    fn own_index(&self) -> Option<u64>;
+
     /// Removes the key as it was last read. Returns false if it has changed since.
     async fn remove(&mut self) -> Result<bool, AnnounceFailure>;
 

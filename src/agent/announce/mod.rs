@@ -1,6 +1,7 @@
 //! A key that exists while this process runs and a health check passes.
 //!
-//! `check` runs the check, and `announcer` makes the key follow it, by the requests of `v2` or `v3`. `settling` waits for
+//! `check` runs the check, and `announcer` makes the key follow it, by the requests of `v2` or `v3`.
+//! `sharing` renews it together with the other keys of the host. `settling` waits for
 //! the followers of each change, and `status` reports all that. Hooks keep a service out with [`withhold`], which
 //! `lease_watch` observes, and `stop` asks systemd why the process ends. The rest is pure:
 //! [`settings`] names what users can set, `output` keeps the last line of a check, [`health`] turns the results of
@@ -15,6 +16,7 @@ mod lease_watch;
 mod output;
 pub(crate) mod settings;
 mod settling;
+mod sharing;
 mod status;
 mod stop;
 mod v2;

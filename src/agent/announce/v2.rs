@@ -145,7 +145,20 @@ impl<'a> Keyspace<'a> for Key<'a> {
             ..Put::default()
         };
         let request = refresh.request(self.entry.key);
-        Ok(self.send(&request, &CHANGED).await?.is_success())
+        let response = self.send(&request, &CHANGED).await?;
+
+        if response.is_success() && self.modified_index.is_some() {
+            self.note(&response)?;
+        }
+        Ok(response.is_success())
+    }
+
+    fn own_index(&self) -> Option<u64> {
+        if self.can_refresh {
+            self.modified_index
+        } else {
+            None
+        }
     }
 
     async fn remove(&mut self) -> Result<bool, AnnounceFailure> {

@@ -22,7 +22,7 @@ pub(super) struct Key<'a> {
     key: Bytes,
     /// The lease of this announcer.
     lease: Option<i64>,
-    /// The `mod_revision` of the key when it was last read.
+    /// The `mod_revision` of the key when it was last read or written.
     mod_revision: i64,
     /// The revision of the store at the last read or write.
     revision: i64,
@@ -109,6 +109,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         };
         let response = self.call(&put).await?;
         self.note(response.header.as_ref());
+        self.mod_revision = self.revision;
         Ok(())
     }
 
@@ -117,6 +118,10 @@ impl<'a> Keyspace<'a> for Key<'a> {
             Some(id) => Ok(self.call(&LeaseKeepAliveRequest { id }).await?.ttl > 0),
             None => Ok(false),
         }
+    }
+
+    fn own_index(&self) -> Option<u64> {
+        Some(self.mod_revision.cast_unsigned())
     }
 
     async fn remove(&mut self) -> Result<bool, AnnounceFailure> {

@@ -302,6 +302,7 @@ impl Applier {
             } => Some(store.apply_renewals(*stamp, *id, logged.term, renewals)),
             LogEntry::Command(_)
             | LogEntry::Raise { .. }
+            | LogEntry::KeyRenewals { .. }
             | LogEntry::Permits { .. }
             | LogEntry::Hosts { .. }
             | LogEntry::Records { .. }

@@ -18,6 +18,7 @@ pub mod multipart;
 pub(super) mod nodes;
 pub mod params;
 pub(super) mod records;
+pub(super) mod renewals;
 pub(super) mod stats;
 pub(super) mod transaction;
 pub(super) mod watching;

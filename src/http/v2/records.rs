@@ -33,6 +33,9 @@ const LIMITS: Limits = Limits {
 /// The longest wait for a change of the drains, or for a turn.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
+/// The same with `long=true`, for a client that has another way to notice a lost request.
+const LONG_WAIT_MAX: Duration = Duration::from_secs(600);
+
 /// An endpoint of the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordRoute<'a> {
@@ -315,13 +318,16 @@ async fn read_own(
         .map(|json| serde_json::from_str(&json))
         .transpose();
     let turn = turn.map_err(|error| Failure::Invalid(format!("invalid turn: {error}")))?;
+    let is_long = find("long").is_some_and(|long| long == "true");
+    let limit = if is_long { LONG_WAIT_MAX } else { WAIT_MAX };
+
     api.service.catch_up_with(after).await?;
     let (service, mut stop) = (Arc::clone(&api.service), api.policy.stop.clone());
     let records = stream::once(async move {
         let waiting = async {
             match turn {
-                Some(watch) => encode(&service.wait_for_turn(host, watch, WAIT_MAX).await),
-                None => encode(&service.wait_for_drains(&host, after, WAIT_MAX).await),
+                Some(watch) => encode(&service.wait_for_turn(host, watch, limit).await),
+                None => encode(&service.wait_for_drains(&host, after, limit).await),
             }
         };
         tokio::select! {

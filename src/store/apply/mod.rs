@@ -2,6 +2,7 @@
 
 mod access;
 mod alarm;
+mod announcements;
 mod compare;
 mod create;
 mod delete;
@@ -150,6 +151,12 @@ impl Store {
             } => {
                 self.apply_renewals(*stamp, *id, term, renewals);
                 Ok(None)
+            }
+            LogEntry::KeyRenewals { stamp, id, command } => {
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                self.apply_key_renewals(command, term).map(Some)
             }
             LogEntry::Permits { stamp, id, change } => {
                 if self.begin_entry(*stamp, *id) {

@@ -10,6 +10,7 @@ pub(super) mod host_codec;
 pub(super) mod member_codec;
 pub(super) mod record_codec;
 mod record_fields;
+mod renewal_codec;
 mod rule_codec;
 #[cfg(test)]
 pub(super) mod rule_tests;
@@ -37,6 +38,8 @@ use member_codec::{decode_client_urls, decode_permit_change};
 pub(crate) use member_codec::{encode_client_urls, encode_permit_change};
 use record_codec::decode_record_change;
 pub(crate) use record_codec::encode_record_change;
+use renewal_codec::decode_key_renewals;
+pub(crate) use renewal_codec::encode_key_renewals;
 use transaction_codec::{put_transaction, transaction};
 
 /// The longest stamp and id, in bytes.
@@ -95,6 +98,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
         LogEntry::Raise { .. }
         | LogEntry::V3 { .. }
         | LogEntry::Renewals { .. }
+        | LogEntry::KeyRenewals { .. }
         | LogEntry::Permits { .. }
         | LogEntry::Hosts { .. }
         | LogEntry::Records { .. }
@@ -132,6 +136,9 @@ pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
                 id,
                 renewals,
             })
+        }
+        [kind::RENEW_KEYS, fields @ ..] => {
+            decode_key_renewals(fields).map(|command| LogEntry::KeyRenewals { stamp, id, command })
         }
         [kind::SET_CLIENT_URLS, fields @ ..] => {
             let (member, urls) = decode_client_urls(fields)?;
@@ -179,6 +186,7 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
         // A former leader forwards its pending writes. Its decision then fails on its term.
         [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
+        [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
         [kind::V3, ..] => mvcc::codec::decode(Reader::new(body))
             .is_ok_and(|command| command.operation != mvcc::Operation::Maintain),

@@ -1,10 +1,12 @@
-//! The renewal of several leases in one entry, from cluster version 4.
+//! The renewal of several leases in one entry, from cluster version 4, and of the lease of an announced key.
 
 use bytes::Bytes;
 
 use super::codec::{caller, integer, put_caller, put_integer};
-use super::{Error, Permission, Renewals, Reply};
+use super::{Error, LeaseId, Permission, Renewals, Reply};
+use crate::access::Principal;
 use crate::cluster::ClusterVersion;
+use crate::fleet::renewal::Renewal;
 use crate::store::encoding::binary::{Malformed, Reader, put_length};
 use crate::store::encoding::kind;
 use crate::store::{ClusterTime, CommandId, Store};
@@ -42,6 +44,35 @@ impl Store {
         let mut leases = renewals.leases.iter();
         let is_permitted = leases.all(|id| self.permits_lease(&rights, Permission::Write, *id));
         is_permitted.then_some(()).ok_or(Error::PermissionDenied)
+    }
+
+    /// Returns the lease of a key, if the key is unchanged, and the caller may read it and renew the lease.
+    pub(crate) fn find_renewable_lease(
+        &self,
+        caller: &Principal,
+        renewal: &Renewal,
+    ) -> Option<LeaseId> {
+        let rights = self.rights(caller).ok()?;
+        let keyspace = self.keyspace();
+        let key = keyspace.find_at(renewal.key.as_bytes(), keyspace.revision())?;
+
+        let is_renewable = key.lease != 0
+            && key.mod_revision.cast_unsigned() == renewal.index
+            && rights.permits_key(Permission::Read, &key.key)
+            && self.permits_lease(&rights, Permission::Write, key.lease);
+        is_renewable.then_some(key.lease)
+    }
+
+    /// Renews the lease of a key in an entry of `term`. Returns its TTL, or none if it was not renewed.
+    pub(in crate::store) fn renew_lease_of_key(
+        &mut self,
+        caller: &Principal,
+        renewal: &Renewal,
+        term: u64,
+    ) -> Option<i64> {
+        let lease = self.find_renewable_lease(caller, renewal)?;
+        self.v3.leases.enter_term(term, self.clock);
+        self.v3.leases.renew(lease, self.clock).ok()
     }
 
     /// Applies an entry of `term`, as [`Store::apply_v3_entry`] does.

@@ -9,6 +9,7 @@ mod membership;
 mod model;
 mod permits;
 mod records;
+mod renewals;
 mod roles;
 mod transactions;
 mod verbs;

@@ -1,0 +1,46 @@
+//! The messages with which the announcers of a host renew their keys together.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::Api;
+
+/// The endpoint at which an announcer sends one [`Renewal`] to the daemon of its host.
+pub(crate) const OWN_RENEWAL_PATH: &str = "/v2/self/renewal";
+
+/// The endpoint at which a daemon sends a list of renewals to a member.
+pub(crate) const RENEWALS_PATH: &str = "/v2/renewals";
+
+/// The number of renewals in one request, and so in one log entry.
+pub(crate) const RENEWALS_MAX: usize = 128;
+
+/// The request to give an announced key its full TTL again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Renewal {
+    pub(crate) api: Api,
+    pub(crate) key: String,
+    /// The `modifiedIndex` or `mod_revision` that the key must have.
+    pub(crate) index: u64,
+    /// The TTL in seconds. A v3 key gets the TTL of its lease.
+    pub(crate) ttl: u32,
+}
+
+/// A member's response to a list of renewals.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RenewalResults {
+    /// The index that each key has now; none if the key was not renewed.
+    pub(crate) indices: Vec<Option<u64>>,
+    /// The revision of the last change of any drain. It is current if a key was renewed.
+    pub(crate) drains: u64,
+}
+
+/// A daemon's response to a renewal that has succeeded. That to any other is `null`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RenewalReceipt {
+    /// The index that the key has now.
+    pub(crate) index: u64,
+    /// The revision of the last change of any drain.
+    pub(crate) drains: u64,
+    /// The time until the announcer should send its next renewal.
+    pub(crate) next_ms: u64,
+}

@@ -1,0 +1,91 @@
+//! The renewal of a host's announced keys in one log entry.
+
+use std::time::Duration;
+
+use super::rights::{Scope, authorize_write};
+use super::{Refused, Service};
+use crate::access::Principal;
+use crate::api::Api;
+use crate::cluster::ClusterVersion;
+use crate::fleet::renewal::{Renewal, RenewalResults};
+use crate::store::{Action, Command, Condition, Event, KeyRenewals, Outcome, Path, Store, codec};
+
+impl Service {
+    /// Returns whether the cluster version allows [`Service::renew_keys`].
+    pub(crate) fn has_shared_renewals(&self) -> bool {
+        self.applied().store.version() >= ClusterVersion::V6
+    }
+
+    /// Renews those keys that are unchanged and that the caller may renew. With `hides_v2`, that is no v2 key.
+    ///
+    /// The results give no reason for a refusal. The announcer finds it with its ordinary requests.
+    ///
+    /// # Errors
+    ///
+    /// The cluster did not confirm the entry.
+    pub(crate) async fn renew_keys(
+        &self,
+        caller: &Principal,
+        renewals: Vec<Renewal>,
+        hides_v2: bool,
+    ) -> Result<RenewalResults, Refused> {
+        let mut indices = vec![None; renewals.len()];
+
+        let store = self.applied().store.clone();
+        let (positions, renewals): (Vec<usize>, Vec<Renewal>) = renewals
+            .into_iter()
+            .enumerate()
+            .filter(|(_, renewal)| match renewal.api {
+                Api::V2 => !hides_v2 && may_refresh(&store, caller, renewal),
+                Api::V3 => store.find_renewable_lease(caller, renewal).is_some(),
+            })
+            .unzip();
+        let command = KeyRenewals {
+            caller: caller.clone(),
+            rules: store.access_hash(),
+            renewals,
+        };
+        drop(store);
+
+        if !positions.is_empty() {
+            let encoded = codec::encode_key_renewals(&command);
+            let written = self.handle.write_encoded(encoded).await?;
+
+            // The entry fails only if the access rules have changed meanwhile.
+            if let Ok(Outcome::Transaction(outcome)) = &written.result {
+                let results = command.renewals.iter().zip(&outcome.results);
+                for (position, (renewal, event)) in positions.into_iter().zip(results) {
+                    indices[position] = to_new_index(renewal, event);
+                }
+            }
+        }
+
+        Ok(RenewalResults {
+            indices,
+            drains: self.applied().store.records().drain_revision(),
+        })
+    }
+}
+
+fn may_refresh(store: &Store, caller: &Principal, renewal: &Renewal) -> bool {
+    Path::parse(&renewal.key).is_ok_and(|path| {
+        let refresh = Command::Refresh {
+            path,
+            condition: Condition::default(),
+            ttl: Some(Duration::from_secs(renewal.ttl.into())),
+        };
+        authorize_write(store, caller, &refresh, Scope::Key).is_some()
+    })
+}
+
+/// Returns the index of a key after its renewal; none if it was not renewed.
+fn to_new_index(renewal: &Renewal, result: &Event) -> Option<u64> {
+    if result.action != Action::CompareAndSwap {
+        return None;
+    }
+
+    Some(match renewal.api {
+        Api::V2 => result.index(),
+        Api::V3 => renewal.index,
+    })
+}

@@ -1,0 +1,69 @@
+//! The renewal of several announced keys of both keyspaces in one entry, from cluster version 6 on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::access::Principal;
+use crate::api::Api;
+use crate::cluster::ClusterVersion;
+use crate::fleet::renewal::Renewal;
+use crate::store::{
+    Action, Condition, Error, Event, KeyRenewals, Outcome, Path, Store, TransactionResult, reserved,
+};
+
+impl Store {
+    /// Renews each key whose conditions hold, whatever happens to the others.
+    ///
+    /// The outcome has one result for each key. A renewed key has [`Action::CompareAndSwap`], and any other [`Action::Get`].
+    pub(super) fn apply_key_renewals(
+        &mut self,
+        command: &KeyRenewals,
+        term: u64,
+    ) -> Result<Outcome, Error> {
+        if self.version < ClusterVersion::V6 || command.rules != self.access_hash {
+            return Err(self.ask_to_repeat());
+        }
+
+        let mut results = Vec::new();
+        for renewal in &command.renewals {
+            let event = self
+                .renew_key(&command.caller, renewal, term)
+                .unwrap_or_else(|| self.answer_without_change(Action::Get));
+            results.push(Arc::new(event));
+        }
+
+        Ok(Outcome::Transaction(Arc::new(TransactionResult {
+            succeeded: true,
+            results,
+            index: self.index,
+        })))
+    }
+
+    fn renew_key(&mut self, caller: &Principal, renewal: &Renewal, term: u64) -> Option<Event> {
+        match renewal.api {
+            Api::V2 => self.refresh_announced(renewal),
+            Api::V3 => {
+                self.renew_lease_of_key(caller, renewal, term)?;
+                Some(self.answer_without_change(Action::CompareAndSwap))
+            }
+        }
+    }
+
+    fn refresh_announced(&mut self, renewal: &Renewal) -> Option<Event> {
+        let path = Path::parse(&renewal.key).ok()?;
+        let node = self.tree.get(&path)?;
+
+        // Leave permanent keys alone, because the history would have to record that they become temporary.
+        let is_announced = !node.is_directory() && node.deadline.is_some();
+        if !is_announced || node.modified != renewal.index || reserved::is_internal(&path) {
+            return None;
+        }
+
+        let condition = Condition {
+            value: None,
+            index: Some(renewal.index),
+        };
+        let ttl = Duration::from_secs(renewal.ttl.into());
+        self.refresh(&path, &condition, Some(ttl)).ok()
+    }
+}

@@ -1,5 +1,6 @@
 //! Exponential backoff, without a clock.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 /// A delay that doubles after each failure, up to a limit.
@@ -39,9 +40,23 @@ impl Backoff {
     }
 }
 
+/// Returns a random delay between half of `delay` and all of it, so that clients that failed together do not retry together.
+pub(crate) fn jitter(delay: Duration) -> Duration {
+    let [random, ..] = RandomState::new().hash_one(()).to_le_bytes();
+    delay.saturating_sub(delay / 512 * u32::from(random))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn jitter_spreads_over_the_upper_half() {
+        let delays = [(); 1000].map(|()| jitter(Duration::from_secs(1)).as_millis());
+        assert!(delays.iter().all(|delay| (500..=1000).contains(delay)));
+        assert!(delays.iter().any(|delay| *delay < 600));
+        assert!(delays.iter().any(|delay| *delay > 900));
+    }
 
     #[test]
     fn delays_double_up_to_the_limit() {

@@ -108,6 +108,7 @@ pub mod server;
 mod service;
 #[doc(hidden)]
 pub mod store;
+mod tick;
 #[doc(hidden)]
 pub mod transport;
 mod upstream;

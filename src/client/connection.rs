@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http2::SendRequest;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, USER_AGENT};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -150,6 +150,39 @@ impl Transport {
         target: &str,
         request: &Request,
     ) -> Result<Response, Failure> {
+        let (connection, response) = self.send_pooled(member, target, request).await?;
+        let response = Response::read(response, self.body_bytes_max).await?;
+        self.pool.release(connection);
+        Ok(response)
+    }
+
+    /// Sends a request that may start a stream, and returns the response without the body of that stream.
+    pub(super) async fn peek(
+        &self,
+        member: &Address,
+        request: &Request,
+    ) -> Result<Response, Failure> {
+        let (connection, response) = self.send_pooled(member, &request.target, request).await?;
+        if response.body().size_hint().exact().is_none() {
+            return Ok(Response {
+                status: response.status(),
+                headers: response.headers().clone(),
+                body: Bytes::new(),
+            });
+        }
+
+        let response = Response::read(response, self.body_bytes_max).await?;
+        self.pool.release(connection);
+        Ok(response)
+    }
+
+    /// Sends a request on an idle connection, or on a new one.
+    async fn send_pooled(
+        &self,
+        member: &Address,
+        target: &str,
+        request: &Request,
+    ) -> Result<(Connection, hyper::Response<Incoming>), Failure> {
         loop {
             let message = self.message(member, target, request)?;
             let (mut connection, is_pooled) = match self.pool.take(member) {
@@ -157,11 +190,7 @@ impl Transport {
                 None => (self.connect(member).await?, false),
             };
             match connection.send(message).await {
-                Ok(response) => {
-                    let response = Response::read(response, self.body_bytes_max).await?;
-                    self.pool.release(connection);
-                    return Ok(response);
-                }
+                Ok(response) => return Ok((connection, response)),
                 // The server closed it while it was idle.
                 Err(error) if is_pooled && !error.is_sent => {}
                 Err(error) => return Err(self.to_failure(member, &error)),
@@ -169,7 +198,7 @@ impl Transport {
         }
     }
 
-    /// Sends a request on a new connection, which lives as long as the response's body.
+    /// Sends a request on a connection that then lives as long as the response's body.
     ///
     /// # Errors
     ///
@@ -179,9 +208,8 @@ impl Transport {
         member: &Address,
         request: &Request,
     ) -> Result<hyper::Response<Incoming>, Failure> {
-        let message = self.message(member, &request.target, request)?;
-        let sent = self.connect(member).await?.send(message).await;
-        sent.map_err(|error| self.to_failure(member, &error))
+        let (_, response) = self.send_pooled(member, &request.target, request).await?;
+        Ok(response)
     }
 
     async fn connect(&self, member: &Address) -> Result<Connection, Failure> {

@@ -16,11 +16,14 @@ mod failover;
 mod fault;
 pub(crate) mod fleet;
 mod history;
+mod hook_keys;
+mod liveness;
 mod probe;
 mod proxied;
 mod records;
 mod redirect;
 mod refusal;
+pub(crate) mod renewal;
 pub(crate) mod report;
 mod request;
 mod response;
@@ -48,6 +51,7 @@ pub use error::{Cause, Error};
 pub(crate) use fault::Fault;
 pub(crate) use fleet::FleetError;
 pub(crate) use history::HistoryError;
+pub(crate) use hook_keys::HookKeysError;
 pub(crate) use records::RecordError;
 pub(crate) use refusal::Refusal;
 pub use request::{Body, Delete, Get, Put, Request};
@@ -96,6 +100,7 @@ pub struct Client {
     /// The index of the member that responded last; it is tried first.
     preferred: AtomicUsize,
     transport: Transport,
+    liveness: liveness::Liveness,
     observer: fn(Step<'_>),
     /// Replaces the timeout of a request that has one.
     timeout: Option<Duration>,
@@ -127,6 +132,7 @@ impl Client {
             configured: members.clone(),
             transport: Transport::new(members.clone()),
             members: Mutex::new(members),
+            liveness: liveness::Liveness::default(),
             sync_due: Mutex::default(),
             preferred: AtomicUsize::new(0),
             observer: |_| {},

@@ -279,6 +279,24 @@ impl Client {
         group: Option<&Group>,
         known: &TurnNews,
     ) -> Result<TurnNews, RecordError> {
+        self.poll_turn(group, known, "").await
+    }
+
+    /// Does the same as [`Client::watch_turn`], but waits for up to 10 minutes while repeating the last step would be in vain.
+    pub(crate) async fn watch_idle_turn(
+        &self,
+        group: &Group,
+        known: &TurnNews,
+    ) -> Result<TurnNews, RecordError> {
+        self.poll_turn(Some(group), known, "&long=true").await
+    }
+
+    async fn poll_turn(
+        &self,
+        group: Option<&Group>,
+        known: &TurnNews,
+        options: &str,
+    ) -> Result<TurnNews, RecordError> {
         let (group, after) = (group.cloned(), known.revision);
         let known = TurnNews {
             last_good: None,
@@ -289,7 +307,9 @@ impl Client {
         // A worker of 0.2.0 names its host only at the paths that it knows.
         let request = Request {
             timeout: None,
-            ..Request::page(&format!("/v2/self?wait=true&after={after}&turn={turn}"))
+            ..Request::page(&format!(
+                "/v2/self?wait=true&after={after}&turn={turn}{options}"
+            ))
         };
         self.send_as_host(&request).await
     }
@@ -379,7 +399,10 @@ impl Client {
     }
 
     /// Sends a request to the first configured endpoint that knows this host. The list of members is of no use for that.
-    async fn send_as_host<T: DeserializeOwned>(&self, request: &Request) -> Result<T, RecordError> {
+    pub(super) async fn send_as_host<T: DeserializeOwned>(
+        &self,
+        request: &Request,
+    ) -> Result<T, RecordError> {
         let daemon = self.local_daemon();
         let endpoints = (self.configured.iter())
             .filter(|one| !one.is_loopback() || daemon.endpoints().contains(one));

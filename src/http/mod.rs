@@ -15,6 +15,7 @@ mod local;
 mod ops;
 pub mod port;
 pub(crate) mod proxy;
+mod renewals;
 mod reply;
 mod route;
 mod standby;
@@ -118,7 +119,9 @@ pub struct ApiState {
     administration: Arc<Administration>,
     policy: ConnectionPolicy,
     last_event: v2::nodes::LastEvent,
+    last_quorum: ops::host_poll::LastQuorum,
     survey: ops::status::Survey,
+    renewals: renewals::RenewalBatcher<v2::renewals::RenewingCaller>,
 }
 
 /// An alias of [`ApiState`].
@@ -161,7 +164,9 @@ impl ApiState {
             member,
             policy,
             last_event: v2::nodes::LastEvent::default(),
+            last_quorum: ops::host_poll::LastQuorum::default(),
             survey: ops::status::Survey::default(),
+            renewals: renewals::RenewalBatcher::default(),
         })
     }
 
@@ -276,9 +281,14 @@ impl ApiState {
             Route::Followers => {
                 Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
             }
+            Route::HookGroups => Box::pin(v2::fleet::list_hook_groups(self, &caller)).await,
             Route::RenderingHooks => Box::pin(v2::fleet::list_rendering_hooks(self, &caller)).await,
             Route::Templates => Box::pin(v2::fleet::list_templates(self, &caller)).await,
             Route::Fleet => Box::pin(v2::fleet::view(self, &caller)).await,
+            Route::Renewals => Box::pin(v2::renewals::renew_batch(self, caller, request)).await,
+            Route::OwnRenewal => {
+                Box::pin(v2::renewals::renew_own(self, source, caller, request)).await
+            }
             Route::Version => v2::about::version(),
             Route::Monitoring(route) => ops::monitoring::member(self, route, request).await,
             Route::Relay(id, route) => {
@@ -289,7 +299,10 @@ impl ApiState {
             Route::ClusterVersion => {
                 Box::pin(v2::about::cluster_version(self, request.method())).await
             }
-            Route::Leader => v2::fleet::confirm(self, source, request, v2::about::leader(self)),
+            Route::Leader => {
+                let reply = v2::fleet::confirm(self, source, request, v2::about::leader(self));
+                ops::host_poll::complete(self, request.headers(), reply).await
+            }
             Route::Machines => v2::about::machines(self),
             Route::SelfStats => v2::stats::own(self),
             Route::StoreStats => v2::stats::store(self),

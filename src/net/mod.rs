@@ -14,6 +14,7 @@ mod go_chain;
 mod guarded;
 pub(crate) mod http;
 pub mod links;
+pub(crate) mod liveness;
 pub(crate) mod managed;
 pub(crate) mod pem;
 mod pinned;
@@ -31,6 +32,7 @@ mod thread;
 pub mod tls;
 mod tls_failures;
 mod validity;
+pub(crate) mod watch;
 
 pub use certificate::{common_name, is_for_name};
 pub use connect::{ConnectError, ConnectOptions, connect, connect_tcp};

@@ -1,6 +1,7 @@
 //! Client operations, independent of the protocol. A handler identifies the caller and translates; the rules are here.
 //!
 //! - `kv`: authorized reads, writes and transactions.
+//! - `renewals`: the announced keys of a host, in one entry.
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
 //! - `history`: the history of changes, and atomic changes of prefixes.
@@ -24,6 +25,7 @@ pub(crate) mod drains;
 mod eviction;
 mod followers;
 pub(crate) mod history;
+mod hook_groups;
 pub(crate) mod hosts;
 mod kv;
 mod last_use;
@@ -35,6 +37,7 @@ pub(crate) mod passwords;
 mod reboot_lock;
 mod record_error;
 pub(crate) mod records;
+mod renewals;
 mod returns;
 mod rights;
 mod rollout_rights;
@@ -45,7 +48,7 @@ mod watch;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLockReadGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub(crate) use rights::Scope;
 pub(crate) use watch::{Watch, WatchRequest, WatchStart};
@@ -66,6 +69,7 @@ const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Service {
     handle: Handle,
     pub(crate) limits: V3Limits,
+    pub(crate) started: Instant,
     watches: AtomicU64,
     tokens: v3::Tokens,
     pub(crate) passwords: passwords::Passwords,
@@ -145,6 +149,7 @@ impl Service {
             drain_poller: tokio::sync::Mutex::default(),
             bystanders: bystanders::Bystanders::default(),
             coordination: OnceLock::new(),
+            started: Instant::now(),
             turn_watchers: turn_watch::TurnWatchers::default(),
             tokens: v3::Tokens::new(limits.token_ttl),
             passwords: passwords::Passwords::default(),

@@ -19,6 +19,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The time in which a waiter normally takes its turn. Telling the others earlier would wake all of them at each turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
+/// The interval at which a hook repeats its step while the records keep changing.
+const STEP_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The open watches. Each has a request, so the limits of the port bound them.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
@@ -63,6 +66,8 @@ impl TurnWatcher {
 
 impl Service {
     /// Returns the news for a hook or a reboot once they differ from the known ones, or those after `limit`.
+    ///
+    /// A long watch also ends once the hook's last step may have another result, so that an idle hook need not repeat it.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -77,11 +82,29 @@ impl Service {
             response: Some(response),
         });
         self.turn_watchers.added.notify_one();
-        timeout(limit, news)
-            .await
-            .ok()
-            .and_then(Result::ok)
-            .unwrap_or(known)
+
+        tokio::select! {
+            biased;
+            news = timeout(limit, news) => news.ok().and_then(Result::ok).unwrap_or(known),
+            () = self.wait_for_other_terms(known.revision) => known,
+        }
+    }
+
+    /// Waits until the records have left a revision, the rules or the cluster version have changed, or there is no leader.
+    async fn wait_for_other_terms(&self, revision: u64) {
+        let read_terms = || {
+            let store = &self.applied().store;
+            (store.access_hash(), store.version())
+        };
+        let terms = read_terms();
+
+        loop {
+            sleep(STEP_INTERVAL).await;
+            let has_leader = self.applied().raft_status.leader.is_some();
+            if !has_leader || self.records_revision() != revision || read_terms() != terms {
+                return;
+            }
+        }
     }
 
     /// Serves the watches. Never returns.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 
 use super::rights::{self, Scope};
 use super::{Position, Service, ServiceError};
-use crate::access::{Principal, Rules, Subject, host_variable};
+use crate::access::{Need, Principal, Rules, Subject, host_variable};
 use crate::consensus::WatchRest;
 use crate::consensus::input::WatchNotice;
 use crate::store::{Event, Interest};
@@ -49,6 +49,11 @@ pub(crate) struct Watch {
 }
 
 impl Service {
+    /// Returns a counter of the v2 events on this member.
+    pub(crate) fn event_counter(&self) -> u64 {
+        self.applied().store.event_counter()
+    }
+
     /// Starts a watch, and returns the indices at that moment.
     pub(crate) async fn watch(
         self: &Arc<Self>,
@@ -106,7 +111,31 @@ impl Watch {
         self.stream
     }
 
-    /// Waits for the next event that the caller may read. Returns `None` when the watch has ended.
+    /// Returns whether the caller may read all keys below the watched one, or without `recursive` that key.
+    pub(crate) fn is_unfiltered(&self) -> bool {
+        if !self.interest.recursive {
+            return self.may_read_key();
+        }
+
+        // Permissions name a key or a prefix, so only one for the whole directory covers a key that nobody would name.
+        let directory = self.interest.path.text().trim_end_matches('/');
+        self.may_read(&format!("{directory}/\u{10ffff}"))
+    }
+
+    /// Returns whether the caller may read a value of the watched key itself.
+    pub(crate) fn may_read_key(&self) -> bool {
+        self.may_read(self.interest.path.text())
+    }
+
+    fn may_read(&self, key: &str) -> bool {
+        let subject = Subject {
+            caller: &self.caller,
+            host: self.host.as_deref(),
+        };
+        self.rules.allows(subject, Need::Read, key)
+    }
+
+    /// Waits for the next event that the caller may read. Returns `None` when the watch has ended. Cancel safe.
     pub(crate) async fn next(&mut self) -> Option<Arc<Event>> {
         while self.confirm_rights() {
             if let Some(event) = self.past.pop_front() {

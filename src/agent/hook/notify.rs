@@ -12,6 +12,7 @@ use sd_notify::NotifyState;
 use super::status::{self, EXTENSION, HookStatus, Statuses};
 use crate::client::report::Publisher;
 use crate::host::atomic_file;
+use crate::tick::aligned_interval;
 
 /// The delay before a change of a follower is reported. Further changes within it share the report.
 const FOLLOWER_DELAY: Duration = Duration::from_millis(20);
@@ -122,7 +123,9 @@ impl Notify {
         }
         let limit = sd_notify::watchdog_enabled();
         let every = limit.map_or(REPORT_EVERY, |limit| REPORT_EVERY.min(limit / 2));
-        let mut clock = tokio::time::interval(every.max(Duration::from_millis(1)));
+        let mut clock = aligned_interval(every.max(Duration::from_millis(1)));
+        self.report_soon();
+
         loop {
             tokio::select! {
                 _ = clock.tick() => {}

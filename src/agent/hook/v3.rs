@@ -22,6 +22,8 @@ const RECHECK_AFTER: Duration = Duration::from_secs(3);
 pub(super) struct Range {
     pub(super) index: u64,
     pub(super) keys: Vec<KeyValue>,
+    /// The number of keys in the range, with those that are not below the hook's key.
+    pub(super) count: usize,
     pub(super) coverage: Coverage,
     /// Whether it certainly lacks no key.
     pub(super) is_whole: bool,
@@ -106,6 +108,7 @@ pub(super) async fn read(
     let (mut request, coverage) = find_range(client, subject).await?;
     request.revision = revision.try_into().unwrap_or(i64::MAX);
     let (header, mut keys) = client.range_all(&request).await?;
+    let total = keys.len();
     keys.retain(|kv| is_within(subject, &kv.key));
     let [mut own, _] = to_ranges(subject);
     own.revision = if revision == 0 {
@@ -117,10 +120,44 @@ pub(super) async fn read(
         || coverage == Coverage::Below && count(client, &own).await? == 0;
     Ok(Range {
         is_whole,
+        count: total,
         index: to_index(header.revision),
         keys,
         coverage,
     })
+}
+
+/// Counts the keys of a hook's range at `revision`. Returns none if one of them was written after the revision `known`.
+pub(super) async fn count_if_unwritten(
+    client: &Client,
+    subject: &Subject,
+    coverage: Coverage,
+    known: u64,
+    revision: u64,
+) -> Result<Option<usize>, Error> {
+    let [own, below] = to_ranges(subject);
+    let range = match coverage {
+        Coverage::Whole if subject.recursive => RangeRequest {
+            key: own.key,
+            ..below
+        },
+        Coverage::Whole | Coverage::Own => own,
+        Coverage::Prefix | Coverage::Below | Coverage::Part => below,
+    };
+
+    // The filter applies to the keys of the response, but not to its count.
+    let request = RangeRequest {
+        revision: revision.try_into().unwrap_or(i64::MAX),
+        min_mod_revision: (known + 1).try_into().unwrap_or(i64::MAX),
+        keys_only: true,
+        limit: 1,
+        ..range
+    };
+    let response = client.call(&request).await?;
+    if !response.kvs.is_empty() {
+        return Ok(None);
+    }
+    Ok(response.count.try_into().ok())
 }
 
 /// Returns whether the user sees any key of a subject.
@@ -197,20 +234,20 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 }
 
 /// Resolves when the user may read another part of the keys. The member ends no watch for a new permission.
+///
+/// Only a partial range is checked more than once.
 async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Coverage) -> Error {
-    if !known.is_partial() {
-        return std::future::pending().await;
-    }
     loop {
         tokio::time::sleep(RECHECK_AFTER).await;
-        if find_range(&client, &subject)
-            .await
-            .is_ok_and(|(_, coverage)| coverage != known)
-        {
-            return Error::Status {
-                code: tonic::Code::Unavailable,
-                message: String::from("the permissions of the user have changed"),
-            };
+        match find_range(&client, &subject).await {
+            Ok((_, coverage)) if coverage != known => {
+                return Error::Status {
+                    code: tonic::Code::Unavailable,
+                    message: String::from("the permissions of the user have changed"),
+                };
+            }
+            Ok(_) if !known.is_partial() => return std::future::pending().await,
+            Ok(_) | Err(_) => {}
         }
     }
 }
@@ -218,9 +255,44 @@ async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Cov
 /// A watch of the range of a hook.
 pub(super) enum RangeWatch {
     Starting(BoxFuture<'static, Result<Self, Error>>),
-    /// The watch, its keys, and the error that ends it if its range is no longer the widest.
-    Running(Watch, Coverage, BoxFuture<'static, Error>),
+    Running(Box<RunningWatch>),
     Failed(Error),
+}
+
+/// A watch whose range is known.
+pub(super) struct RunningWatch {
+    client: Arc<Client>,
+    subject: Subject,
+    watch: Watch,
+    pub(super) coverage: Coverage,
+    /// The error that ends the watch if its range is no longer the widest.
+    outdated: BoxFuture<'static, Error>,
+}
+
+impl RunningWatch {
+    pub(super) fn is_continuous(&self) -> bool {
+        self.watch.is_continuous() && !self.coverage.is_partial()
+    }
+
+    async fn next(&mut self) -> Result<WatchEvent, Error> {
+        let event = tokio::select! {
+            event = self.watch.next() => event?,
+            error = &mut self.outdated => return Err(error),
+        };
+
+        // No listing follows a resumed watch, so look for a wider range here.
+        let may_widen =
+            self.coverage.is_partial() || self.coverage == Coverage::Prefix && self.is_continuous();
+        if may_widen && matches!(event, WatchEvent::Established { .. }) {
+            let client = Arc::clone(&self.client);
+            self.outdated = Box::pin(wait_for_other_rights(
+                client,
+                self.subject.clone(),
+                self.coverage,
+            ));
+        }
+        Ok(event)
+    }
 }
 
 impl RangeWatch {
@@ -240,9 +312,13 @@ impl RangeWatch {
             } else {
                 Watch::resume
             };
-            let watch = start(Arc::clone(&client), request);
-            let outdated = wait_for_other_rights(client, subject, coverage);
-            Ok(Self::Running(watch, coverage, Box::pin(outdated)))
+            Ok(Self::Running(Box::new(RunningWatch {
+                watch: start(Arc::clone(&client), request),
+                client,
+                subject,
+                coverage,
+                outdated: Box::pin(std::future::pending()),
+            })))
         }))
     }
 
@@ -251,9 +327,9 @@ impl RangeWatch {
         loop {
             *self = match self {
                 Self::Starting(starting) => starting.await.unwrap_or_else(Self::Failed),
-                Self::Running(watch, _, outdated) => tokio::select! {
-                    event = watch.next() => return event,
-                    error = outdated => Self::Failed(error),
+                Self::Running(running) => match running.next().await {
+                    Ok(event) => return Ok(event),
+                    Err(error) => Self::Failed(error),
                 },
                 Self::Failed(error) => return Err(error.clone()),
             };

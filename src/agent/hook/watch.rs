@@ -78,7 +78,16 @@ impl Watch {
 
     /// Returns whether it follows other keys than a listing has. A v3 watch keeps its range when the user gains a permission.
     pub(super) fn differs_from(&self, listed: Coverage) -> bool {
-        matches!(self, Self::V3(RangeWatch::Running(_, watched, _)) if *watched != listed)
+        matches!(self, Self::V3(RangeWatch::Running(running)) if running.coverage != listed)
+    }
+
+    /// Returns whether the last item is an `Established` after which a listing would have nothing that the events lack.
+    pub(super) fn is_continuous(&self) -> bool {
+        match self {
+            Self::V2(watch) => watch.is_continuous(),
+            Self::V3(RangeWatch::Running(running)) => running.is_continuous(),
+            Self::V3(RangeWatch::Starting(_) | RangeWatch::Failed(_)) => false,
+        }
     }
 
     /// Returns the next item. Cancel safe.

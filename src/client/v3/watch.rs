@@ -1,25 +1,29 @@
 //! A continuous watch: every event from a revision on, in order and once, across lost connections and members.
 //!
 //! A task watches at one member at a time. It delivers whole revisions only, and resumes at the revision
-//! after the last one. A linearizable read before the watch, and beside an idle one, finds a member that is
-//! silent or cut off, a store that was replaced, and rights that were lost.
+//! after the last one. A linearizable read before the watch, and a periodic one for all watches, find a member
+//! that is silent or cut off, a store that was replaced, and rights that were lost.
 //!
 //! It sends no progress requests: etcd before 3.5.13 answers them ahead of events that are still due.
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::call::Responder;
 use super::error::Error;
 use super::responses::Responses;
 use super::table::{Failed, lost, within};
+use crate::backoff::jitter;
 use crate::client::Client;
 use crate::client::error::Cause;
+use crate::client::liveness::{HEARTBEAT_TIMEOUT, Heartbeat, Verdict};
+use crate::client::watch::continuity::Continuity;
+use crate::client::watch::status::{ask_worker, refresh_members};
 use crate::client::watch::task::{Failover, Item, RETRY_AFTER, Task};
-use crate::client::watch::{HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT};
 use crate::cluster::Address;
 use crate::proto::{
     Event, RangeRequest, RequestUnion, ResponseHeader, WatchCreateRequest, WatchRequest,
@@ -77,12 +81,18 @@ impl Watch {
                     ..request
                 },
                 failover,
+                continuity: Continuity::default(),
                 seen: None,
                 is_established: false,
                 is_resumed,
             };
             follow.run()
         }))
+    }
+
+    /// Returns whether the last item is an `Established` that certainly continues the same store, with no event left out.
+    pub(crate) fn is_continuous(&self) -> bool {
+        self.0.is_continuous
     }
 
     /// Returns the next item. Cancel safe.
@@ -104,6 +114,7 @@ struct Follow {
     /// `start_revision` is raised with each event.
     request: WatchCreateRequest,
     failover: Failover<WatchEvent>,
+    continuity: Continuity,
     /// The cluster's id, and the highest revision that a member has shown.
     seen: Option<(u64, i64)>,
     /// Whether the current member has accepted the watch.
@@ -136,7 +147,7 @@ impl Follow {
             self.failover.prefer_next_member();
             if std::mem::take(&mut self.is_established) {
                 // A member may end every watch at once.
-                sleep(RETRY_AFTER).await;
+                sleep(jitter(RETRY_AFTER * 2)).await;
             }
         }
     }
@@ -150,7 +161,7 @@ impl Follow {
 
     /// Delivers the events of one member until it fails.
     async fn watch_at(&mut self, member: &Address) -> Result<Infallible, Failed> {
-        let (responder, header) = probe(&self.client, member, &self.request.key, self.seen).await?;
+        let (responder, header) = self.prepare(member).await?;
         self.seen = Some((header.cluster_id, header.revision));
         if self.request.start_revision == 0 {
             self.request.start_revision = header.revision.saturating_add(1);
@@ -158,21 +169,43 @@ impl Follow {
         let mut stream = within(HEARTBEAT_TIMEOUT, self.open(&responder)).await?;
         self.is_established = true;
         self.is_resumed = true;
-        let member = responder.member;
+
+        let member = &responder.member;
+        let cluster = responder.is_oxetcd.then(|| header.cluster_id.to_string());
+        let is_continuous = self.continuity.begin(&self.client, member, cluster).await;
         let event = WatchEvent::Established {
             member: member.clone(),
             revision: header.revision,
             since: self.request.start_revision,
         };
-        self.failover.establish(event).await;
+        self.failover.establish(event, is_continuous).await;
+
+        let mut heartbeat = self.join_checks(&responder);
         loop {
-            let response = tokio::select! {
+            tokio::select! {
                 biased;
-                response = stream.next() => response?,
-                Err(failed) = self.check_while_idle(&member) => return Err(failed),
-            };
-            self.deliver(response).await;
+                response = stream.next() => {
+                    self.deliver(response?).await;
+                    heartbeat.note_activity();
+                }
+                verdict = heartbeat.next() => {
+                    verdict.map_err(lost)?;
+                    self.continuity.confirm();
+                }
+            }
         }
+    }
+
+    /// Probes a member before the watch. Other watches share the failure of the member, but not a refusal of this key.
+    async fn prepare(&self, member: &Address) -> Result<(Responder, ResponseHeader), Failed> {
+        let probing = async {
+            match probe(&self.client, member, &self.request.key, self.seen).await {
+                Err(Failed::Lost(failure)) => Err(failure.cause),
+                probed => Ok(probed),
+            }
+        };
+        let attempt = self.client.liveness.attempt(member, Box::pin(probing));
+        attempt.await.map_err(lost)?
     }
 
     /// Creates the watch at the member that has responded to a probe.
@@ -196,12 +229,21 @@ impl Follow {
         Ok(stream)
     }
 
-    /// Probes a member until it fails.
-    async fn check_while_idle(&self, member: &Address) -> Result<Infallible, Failed> {
-        loop {
-            sleep(HEARTBEAT_EVERY).await;
-            probe(&self.client, member, &self.request.key, self.seen).await?;
-        }
+    /// Joins the checks of a member. After a refusal all its watches start again, which shows the ones that it concerns.
+    fn join_checks(&self, responder: &Responder) -> Heartbeat {
+        let member = &responder.member;
+        let is_local = member.is_socket() || member.is_loopback();
+        let check = Arc::new(Check {
+            client: Arc::clone(&self.client),
+            member: member.clone(),
+            key: self.request.key.clone(),
+            seen: self.seen,
+            may_be_worker: AtomicBool::new(responder.is_oxetcd && is_local),
+        });
+
+        self.client
+            .liveness
+            .join(member, move || Box::pin(Arc::clone(&check).run()))
     }
 
     /// Delivers what is new in a response.
@@ -230,6 +272,33 @@ impl Follow {
     }
 }
 
+/// The periodic check of a member, as one watch makes it.
+struct Check {
+    client: Arc<Client>,
+    member: Address,
+    key: Bytes,
+    seen: Option<(u64, i64)>,
+    /// Whether the server may be a worker that answers without asking its member.
+    may_be_worker: AtomicBool,
+}
+
+impl Check {
+    async fn run(self: Arc<Self>) -> Verdict {
+        if self.may_be_worker.load(Ordering::Relaxed) {
+            if let Some(verdict) = ask_worker(&self.client, &self.member).await {
+                return verdict;
+            }
+            self.may_be_worker.store(false, Ordering::Relaxed);
+        }
+
+        match probe(&self.client, &self.member, &self.key, self.seen).await {
+            Ok(_) => Ok(None),
+            Err(Failed::Lost(failure)) => Err(failure.cause),
+            Err(Failed::Refused(error)) => Err(Cause::Connection(error.to_string())),
+        }
+    }
+}
+
 /// Reads `key` linearizably, and checks that the store is the one that was `seen`.
 async fn probe(
     client: &Client,
@@ -251,12 +320,8 @@ async fn probe(
         return Err(Error::Replaced(responder.member).into());
     }
     // The list of members is a part of the v2 API, which etcd may not serve.
-    if responder.is_oxetcd
-        && timeout(HEARTBEAT_TIMEOUT, client.sync_again())
-            .await
-            .is_err()
-    {
-        client.prefer_next();
+    if responder.is_oxetcd {
+        refresh_members(client).await;
     }
     Ok((responder, header))
 }

@@ -3,18 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, OptionFuture};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::heartbeat::{self, First, HEARTBEAT_TIMEOUT, Heartbeat, MemberStatus};
+use super::continuity::Continuity;
 use super::split::{Split, trim};
+use super::status::{self, MemberStatus};
 use super::task::{Failover, RETRY_AFTER};
 use super::{Change, WatchEvent, WatchSubject};
+use crate::backoff::jitter;
 use crate::client::error::{Cause, Failure};
+use crate::client::liveness::{HEARTBEAT_TIMEOUT, Heartbeat};
 use crate::client::response::{BODY_BYTES_MAX, Response};
 use crate::client::{Answer, Client, Error, Request, error_code};
 use crate::cluster::Address;
+use crate::net::watch::{PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER};
 
 /// After a long poll without an event that ended earlier than this, the next one is delayed by [`RETRY_AFTER`].
 const POLL_SHORT: Duration = Duration::from_secs(1);
@@ -33,6 +38,7 @@ struct Follow {
     /// `since` is raised with each event.
     subject: WatchSubject,
     failover: Failover<WatchEvent>,
+    continuity: Continuity,
 }
 
 /// Delivers events until an error ends the watch.
@@ -45,6 +51,7 @@ pub(super) async fn follow(
         client,
         subject,
         failover,
+        continuity: Continuity::default(),
     };
     loop {
         let member = match follow.failover.next_member().await {
@@ -53,7 +60,7 @@ pub(super) async fn follow(
         };
         match follow.watch_at(&member).await {
             // A member may end every watch at once.
-            Ok(()) => sleep(RETRY_AFTER).await,
+            Ok(()) => sleep(jitter(RETRY_AFTER * 2)).await,
             Err(End::Lost(cause)) => follow.failover.fail(member, cause),
             Err(End::Refused(error)) => return error,
         }
@@ -73,17 +80,31 @@ impl Follow {
 
     /// Fetches the status of a member, and sets the first index if it is not set.
     async fn prepare(&mut self, member: &Address) -> Result<MemberStatus, Cause> {
-        let mut status = heartbeat::fetch_status(&self.client, member).await?;
-        if status.is_oxetcd {
-            status = heartbeat::fetch_status_with_quorum(&self.client, &status.member).await?;
-        }
+        let fetching = async {
+            let status = status::fetch_status(&self.client, member).await?;
+            if !status.is_oxetcd {
+                return Ok(status);
+            }
+            status::fetch_status_with_quorum(&self.client, &status.member).await
+        };
+        let status = self
+            .client
+            .liveness
+            .attempt(member, Box::pin(fetching))
+            .await?;
+
         self.subject
             .since
             .get_or_insert(status.index.saturating_add(1));
         Ok(status)
     }
 
-    async fn establish(&mut self, status: &MemberStatus) {
+    /// Reports that a member has accepted the watch, and joins its checks. See [`Continuity::begin`] for `source`.
+    async fn establish(&mut self, status: &MemberStatus, source: Option<String>) -> Heartbeat {
+        let is_continuous = self
+            .continuity
+            .begin(&self.client, &status.member, source)
+            .await;
         let event = WatchEvent::Established {
             member: status.member.clone(),
             index: status.index,
@@ -91,7 +112,15 @@ impl Follow {
             raft_index: status.raft.0,
             raft_term: status.raft.1,
         };
-        self.failover.establish(event).await;
+        self.failover.establish(event, is_continuous).await;
+
+        let client = Arc::clone(&self.client);
+        let known = status.clone();
+        self.client.liveness.join(&status.member, move || {
+            let client = Arc::clone(&client);
+            let known = known.clone();
+            Box::pin(async move { status::check(&client, &known).await })
+        })
     }
 
     /// Delivers the events of one stream until it ends.
@@ -111,35 +140,95 @@ impl Follow {
         if !response.status().is_success() {
             return Err(read_refusal(&status, response).await);
         }
-        self.establish(&status).await;
-        let mut heartbeat = Heartbeat::new(Arc::clone(&self.client), status);
+        self.read_stream(&status, response).await.map_err(End::Lost)
+    }
+
+    async fn read_stream(
+        &mut self,
+        status: &MemberStatus,
+        response: hyper::Response<Incoming>,
+    ) -> Result<(), Cause> {
+        let read_header = |name: &str| response.headers().get(name)?.to_str().ok();
+        let source = read_header("x-etcd-cluster-id")
+            .zip(read_header(UNFILTERED_HEADER))
+            .map(|(cluster, rights)| format!("{cluster} {rights}"));
+        let is_unfiltered = source.is_some();
+        let mut heartbeat = self.establish(status, source).await;
+
         let mut body = response.into_body();
         let mut split = Split::default();
+        let mut progress = None;
+        // Hints count only the events from now on, so the index decides until the watch has passed the present one.
+        let hints_from = if is_unfiltered {
+            status.index
+        } else {
+            u64::MAX
+        };
+
         loop {
-            let frame = match heartbeat.beside(&self.subject, body.frame()).await {
-                Ok(First::Work(Some(frame))) => frame,
-                Ok(First::Work(None)) => return Ok(()),
-                Ok(First::Progress(index)) => {
-                    self.advance(index).await;
-                    continue;
+            let is_behind = tokio::select! {
+                biased;
+                frame = body.frame() => {
+                    let Some(frame) = frame else {
+                        return Ok(());
+                    };
+                    let frame = frame.map_err(|error| Cause::Interrupted(error.to_string()))?;
+                    let bytes = frame.into_data().unwrap_or_default();
+
+                    split.add(&bytes);
+                    while let Some(change) = split.next()? {
+                        self.deliver(change).await;
+                    }
+                    heartbeat.note_activity();
+                    bytes.ends_with(PROGRESS_HINT)
                 }
-                Err(cause) => return Err(End::Lost(cause)),
+                Some(index) = OptionFuture::from(progress.as_mut()) => {
+                    progress = None;
+                    if let Some(index) = index {
+                        self.advance(index).await;
+                    }
+                    false
+                }
+                verdict = heartbeat.next() => {
+                    let index = verdict?;
+                    self.continuity.confirm();
+
+                    // Prefer hints, because renewals raise the index too, and they add no events.
+                    let since = self.since();
+                    since <= hints_from && index.unwrap_or(status.index) > since.saturating_add(PROGRESS_AFTER)
+                }
             };
-            let frame = frame.map_err(|error| End::Lost(Cause::Interrupted(error.to_string())))?;
-            if let Some(bytes) = frame.data_ref() {
-                split.add(bytes);
-            }
-            while let Some(change) = split.next().map_err(End::Lost)? {
-                self.deliver(change).await;
+
+            if is_behind && progress.is_none() {
+                progress = Some(self.ask_for_progress(&status.member, is_unfiltered));
             }
         }
     }
 
+    /// Asks for a later index at which the watch may resume, before its present one leaves the history.
+    fn ask_for_progress(
+        &self,
+        member: &Address,
+        is_unfiltered: bool,
+    ) -> BoxFuture<'static, Option<u64>> {
+        let client = Arc::clone(&self.client);
+        let member = member.clone();
+        let subject = self.subject.clone();
+
+        Box::pin(async move {
+            if is_unfiltered {
+                status::fetch_unfiltered_progress(&client, &member, &subject).await
+            } else {
+                status::fetch_progress(&client, &member, &subject).await
+            }
+        })
+    }
+
     /// Delivers events of long polls until one fails.
     async fn poll(&mut self, status: MemberStatus) -> Result<(), End> {
-        self.establish(&status).await;
-        let member = status.member.clone();
-        let mut heartbeat = Heartbeat::new(Arc::clone(&self.client), status);
+        let mut heartbeat = self.establish(&status, None).await;
+        let member = status.member;
+
         loop {
             let client = Arc::clone(&self.client);
             let WatchSubject {
@@ -152,12 +241,14 @@ impl Follow {
             let sent_at = Instant::now();
             let mut sending = Box::pin(client.send_to(&member, &request));
             let answer = loop {
-                match heartbeat.beside(&self.subject, &mut sending).await {
-                    Ok(First::Work(answer)) => break answer.map_err(lost)?,
-                    Ok(First::Progress(index)) => self.advance(index).await,
-                    Err(cause) => return Err(End::Lost(cause)),
-                }
+                tokio::select! {
+                    biased;
+                    answer = &mut sending => break answer.map_err(lost)?,
+                    verdict = heartbeat.next() => verdict.map_err(End::Lost)?,
+                };
             };
+            heartbeat.note_activity();
+
             if answer.is_success() && answer.body.is_empty() {
                 // A server may end a watch without an event.
                 if sent_at.elapsed() < POLL_SHORT {

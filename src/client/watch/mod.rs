@@ -2,12 +2,13 @@
 //!
 //! A task watches at one member at a time and always resumes at the index after the last event it delivered.
 //! A server of this project sends the events as one stream; other servers are polled, since they lose events
-//! of a stream that starts in the past. A small request beside the watch detects a dead connection, and a
-//! member without a quorum.
+//! of a stream that starts in the past. One periodic request for all watches of a client detects a dead
+//! member, and a member without a quorum.
 
+pub(super) mod continuity;
 mod follow;
-mod heartbeat;
 mod split;
+pub(super) mod status;
 pub(super) mod task;
 
 #[cfg(test)]
@@ -19,8 +20,7 @@ use bytes::Bytes;
 
 use super::{Client, Error, Event};
 use crate::cluster::Address;
-pub(super) use heartbeat::{HEARTBEAT_EVERY, HEARTBEAT_TIMEOUT};
-pub(crate) use heartbeat::{fetch_progress, fetch_status};
+pub(crate) use status::{fetch_progress, fetch_status};
 use task::{Item, Task};
 
 /// The subject of a watch.
@@ -97,6 +97,11 @@ impl Watch {
             follow::follow(client, subject, failover)
         });
         Self { task }
+    }
+
+    /// Returns whether the last item is an `Established` that certainly continues the same store, with no event left out.
+    pub(crate) fn is_continuous(&self) -> bool {
+        self.task.is_continuous
     }
 
     /// Returns the next item. Cancel safe.

@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::backoff::Backoff;
+use crate::backoff::{Backoff, jitter};
 use crate::client::{Cause, Client, Error};
 use crate::cluster::Address;
 
@@ -21,7 +21,12 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3);
 /// The size of the queue, in KiB. A longer event waits until the queue is empty.
 const QUEUE_KIB_MAX: u32 = 8 << 10;
 
-type Queued<T, E> = (Result<T, E>, Option<OwnedSemaphorePermit>);
+/// An entry of the queue.
+struct Queued<T: Item> {
+    item: Result<T, T::Error>,
+    is_continuous: bool,
+    _space: Option<OwnedSemaphorePermit>,
+}
 
 /// An item of a watch.
 pub(in crate::client) trait Item: Send + 'static {
@@ -36,16 +41,18 @@ pub(in crate::client) trait Item: Send + 'static {
 
 /// The receiver of a watch. Dropping it ends the task.
 pub(in crate::client) struct Task<T: Item> {
-    queue: mpsc::Receiver<Queued<T, T::Error>>,
+    queue: mpsc::Receiver<Queued<T>>,
     /// The error that ended the watch.
     error: Option<T::Error>,
+    /// Whether the last item begins a stream that continues the one before it.
+    pub(in crate::client) is_continuous: bool,
     task: JoinHandle<()>,
 }
 
 /// The task's side of a watch. It tries the members in rounds, each member once in a round.
 pub(in crate::client) struct Failover<T: Item> {
     client: Arc<Client>,
-    queue: mpsc::Sender<Queued<T, T::Error>>,
+    queue: mpsc::Sender<Queued<T>>,
     free_kib: Arc<Semaphore>,
     /// The position of the current member in the client's list.
     index: usize,
@@ -76,12 +83,17 @@ impl<T: Item> Task<T> {
             was_established: false,
         });
         let task = tokio::spawn(async move {
-            let error = following.await;
-            let _ = sender.send((Err(error), None)).await;
+            let end = Queued {
+                item: Err(following.await),
+                is_continuous: false,
+                _space: None,
+            };
+            let _ = sender.send(end).await;
         });
         Self {
             queue,
             error: None,
+            is_continuous: false,
             task,
         }
     }
@@ -92,7 +104,10 @@ impl<T: Item> Task<T> {
             return Err(error.clone());
         }
         let item = match self.queue.recv().await {
-            Some((item, _)) => item,
+            Some(queued) => {
+                self.is_continuous = queued.is_continuous;
+                queued.item
+            }
             None => Err(Error::NoMember(Vec::new()).into()),
         };
         item.inspect_err(|error| self.error = Some(error.clone()))
@@ -126,16 +141,16 @@ impl<T: Item> Failover<T> {
                 return Err(error);
             }
             self.send(T::lost(error.to_string()), 0).await;
-            sleep(self.backoff.next_delay()).await;
+            sleep(jitter(self.backoff.next_delay())).await;
         }
     }
 
     /// Starts a new round, because a member has accepted the watch, and delivers the item that says so.
-    pub(in crate::client) async fn establish(&mut self, item: T) {
+    pub(in crate::client) async fn establish(&mut self, item: T, is_continuous: bool) {
         self.was_established = true;
         self.tried.clear();
         self.backoff.reset();
-        self.send(item, 0).await;
+        self.enqueue(item, 0, is_continuous).await;
     }
 
     /// Leaves the current member for the rest of the round.
@@ -156,9 +171,18 @@ impl<T: Item> Failover<T> {
 
     /// Delivers an item that counts as `bytes`; waits while the queue is full.
     pub(in crate::client) async fn send(&self, item: T, bytes: usize) {
+        self.enqueue(item, bytes, false).await;
+    }
+
+    async fn enqueue(&self, item: T, bytes: usize, is_continuous: bool) {
         let kib = u32::try_from(bytes >> 10).map_or(QUEUE_KIB_MAX, |kib| kib.min(QUEUE_KIB_MAX));
         // The semaphore is never closed. Without a receiver, the task is about to be aborted.
         let permit = Arc::clone(&self.free_kib).acquire_many_owned(kib).await;
-        let _ = self.queue.send((Ok(item), permit.ok())).await;
+        let queued = Queued {
+            item: Ok(item),
+            is_continuous,
+            _space: permit.ok(),
+        };
+        let _ = self.queue.send(queued).await;
     }
 }

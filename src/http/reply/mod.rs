@@ -79,6 +79,11 @@ pub(super) fn watching(position: Position, events: Body) -> Reply {
     unbuffered(indexed(StatusCode::OK, position, events))
 }
 
+/// Reports that a watch has no event up to this position.
+pub(super) fn no_event(position: Position) -> Reply {
+    indexed(StatusCode::NO_CONTENT, position, Body::whole(Bytes::new()))
+}
+
 /// Marks a stream of events: by default nginx holds the head and the events back until its buffer is full.
 pub(super) fn unbuffered(mut reply: Reply) -> Reply {
     reply

@@ -8,6 +8,7 @@ use crate::consensus::AppliedState;
 use crate::http::ApiState;
 use crate::http::http1::{body, head};
 use crate::http::reply::{self, Reply};
+use crate::net::watch::UPTIME_HEADER;
 
 /// Returns the version of the API, which clients parse.
 pub(crate) fn version() -> Reply {
@@ -25,9 +26,14 @@ pub(crate) async fn cluster_version(api: &ApiState, method: &Method) -> Reply {
         api.service.applied().store.version(),
         ClusterVersion::LATEST,
     );
-    reply::json(format!(
+    let mut reply = reply::json(format!(
         "{{\"version\":{version},\"supported\":{supported}}}\n"
-    ))
+    ));
+
+    // Our clients rule out a restore by the uptime.
+    let uptime = u64::try_from(api.service.started.elapsed().as_millis()).unwrap_or(0);
+    reply.headers_mut().insert(UPTIME_HEADER, uptime.into());
+    reply
 }
 
 /// Returns the leader's peer URL.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use hyper::Request;
 use hyper::body::Incoming;
-use hyper::{Method, Request};
 
 use super::params::{Operation, Rejection};
 use super::{idempotency, watching};
@@ -86,14 +86,14 @@ pub(crate) async fn handle(
             since,
             ..
         } => {
-            let head_only = *request.method() == Method::HEAD;
+            let options = watching::Options::from_request(request);
             let watch = WatchRequest {
                 interest,
                 scope,
                 stream,
                 since,
             };
-            Box::pin(watching::handle(api, caller, watch, head_only)).await
+            Box::pin(watching::handle(api, caller, watch, options)).await
         }
     }
 }

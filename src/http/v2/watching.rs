@@ -4,9 +4,14 @@
 //! A watch whose queue overflows is ended, and its client resumes at the next index.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::stream;
+use hyper::header::HeaderValue;
+use hyper::{Method, Request};
+use tokio::time::sleep_until;
 
 use super::nodes::{self, Document};
 use crate::access::Principal;
@@ -14,7 +19,34 @@ use crate::http::ApiState;
 use crate::http::conn::burst;
 use crate::http::http1::body::{Body, Chunks};
 use crate::http::reply::{self, Reply};
+use crate::net::watch::{
+    PEEK_PARAMETER, PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER, is_own_client,
+};
 use crate::service::{Watch, WatchRequest, WatchStart};
+use crate::tick::next_tick;
+
+/// The interval at which an idle stream checks whether a hint is due.
+const HINT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The parts of a request that concern only the form of the response.
+#[derive(Clone, Copy)]
+pub(crate) struct Options {
+    is_head: bool,
+    is_own_client: bool,
+    is_peek: bool,
+}
+
+impl Options {
+    pub(crate) fn from_request<B>(request: &Request<B>) -> Self {
+        let is_own_client = is_own_client(request.headers());
+        let mut parameters = request.uri().query().unwrap_or_default().split('&');
+        Self {
+            is_head: request.method() == Method::HEAD,
+            is_own_client,
+            is_peek: is_own_client && parameters.any(|parameter| parameter == PEEK_PARAMETER),
+        }
+    }
+}
 
 /// The body of the response to a watch.
 struct EventBody {
@@ -22,6 +54,7 @@ struct EventBody {
     watch: Watch,
     /// The event that is being sent.
     sending: Option<Document>,
+    has_hints: bool,
 }
 
 /// Starts a watch. The head of the response is sent at once, its body with the first event.
@@ -29,29 +62,48 @@ pub(crate) async fn handle(
     api: &Arc<ApiState>,
     caller: Principal,
     mut request: WatchRequest,
-    head_only: bool,
+    options: Options,
 ) -> Reply {
     // HEAD only shows whether the watch can start, and a stream starts without searching the whole history.
-    request.stream |= head_only;
+    request.stream |= options.is_head;
     let _starting = burst::note_watch_start();
     let (position, start) = match api.service.watch(caller, request).await {
         Ok(started) => started,
         Err(error) => return reply::service_error(&error, api.index()),
     };
-    // Our client takes a response without a length to mean that nothing changed up to the index in its head.
-    let body = match start {
-        WatchStart::Found(event) => nodes::event(&event, &api.service.clock()).into_body(true),
-        WatchStart::Open(watch) if !head_only => {
-            let body = EventBody {
-                api: api.clone(),
-                watch,
-                sending: None,
-            };
-            Body::stream(body.into_chunks())
+
+    let watch = match start {
+        WatchStart::Open(watch) if !options.is_head => watch,
+        WatchStart::Found(event) => {
+            let document = nodes::event(&event, &api.service.clock());
+            return reply::watching(position, document.into_body(true));
         }
-        WatchStart::Open(_) | WatchStart::Ended => Body::whole(Bytes::new()),
+        WatchStart::Open(_) | WatchStart::Ended => {
+            return reply::watching(position, Body::whole(Bytes::new()));
+        }
     };
-    reply::watching(position, body)
+    let is_unfiltered = options.is_own_client && watch.is_unfiltered();
+    let rights = if watch.may_read_key() { "all" } else { "below" };
+
+    // Our clients take both responses to a long poll to mean that nothing changed up to the index in the head.
+    let mut reply = if options.is_peek && !watch.is_stream() {
+        reply::no_event(position)
+    } else {
+        let body = EventBody {
+            api: api.clone(),
+            has_hints: is_unfiltered && watch.is_stream(),
+            watch,
+            sending: None,
+        };
+        reply::watching(position, Body::stream(body.into_chunks()))
+    };
+
+    if is_unfiltered {
+        reply
+            .headers_mut()
+            .insert(UNFILTERED_HEADER, HeaderValue::from_static(rights));
+    }
+    reply
 }
 
 impl EventBody {
@@ -62,7 +114,7 @@ impl EventBody {
         }))
     }
 
-    /// Returns the next piece of an event; none when the watch ends.
+    /// Returns the next piece of an event, or a hint; none when the watch ends.
     async fn next_piece(&mut self) -> Option<Bytes> {
         loop {
             if let Some(sending) = &mut self.sending {
@@ -73,20 +125,33 @@ impl EventBody {
                     return None;
                 }
             }
-            self.sending = Some(self.next_document().await?);
+
+            let mut stop = self.api.policy.stop.clone();
+            // Boxed: otherwise the watches of all other clients would reserve memory for its timer.
+            let hint = self
+                .has_hints
+                .then(|| Box::pin(wait_for_other_events(&self.api)));
+            let event = tokio::select! {
+                biased;
+                event = self.watch.next() => event?,
+                // A regular end of the body: the client resumes at another member.
+                _ = stop.wait_for(|&stop| stop) => return None,
+                Some(()) = OptionFuture::from(hint) => {
+                    self.sending = None;
+                    return Some(Bytes::from_static(PROGRESS_HINT));
+                }
+            };
+
+            let clock = self.api.service.clock();
+            self.sending = Some(self.api.last_event.document(&event, &clock));
         }
     }
+}
 
-    /// Returns the JSON of the next event; none when the watch ends.
-    async fn next_document(&mut self) -> Option<Document> {
-        let mut stop = self.api.policy.stop.clone();
-        let event = tokio::select! {
-            biased;
-            event = self.watch.next() => event?,
-            // A regular end of the body: the client resumes at another member.
-            _ = stop.wait_for(|&stop| stop) => return None,
-        };
-        let clock = self.api.service.clock();
-        Some(self.api.last_event.document(&event, &clock))
+/// Waits until the history has gained so many events that the client of an idle watch should ask for a later index.
+async fn wait_for_other_events(api: &ApiState) {
+    let due = api.service.event_counter() + PROGRESS_AFTER;
+    while api.service.event_counter() <= due {
+        sleep_until(next_tick(HINT_INTERVAL)).await;
     }
 }

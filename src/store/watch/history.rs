@@ -54,6 +54,8 @@ pub(crate) struct History {
     bytes: usize,
     /// The index of the newest event that was dropped; 0 if none was.
     dropped: u64,
+    /// The number of events that were added since it was created.
+    pub(crate) pushed: u64,
 }
 
 /// An event, with a filter that rejects most events that do not match without examining them.
@@ -71,11 +73,13 @@ impl History {
             limits,
             bytes: 0,
             dropped,
+            pushed: 0,
         }
     }
 
     /// Add the newest event.
     pub(crate) fn push(&mut self, event: Arc<Event>) {
+        self.pushed += 1;
         self.bytes += cost(&event);
         let filter = EventFilter::from_event(&event);
         self.slots.push_back(Slot { event, filter });

@@ -315,7 +315,7 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         let is_installed = change.installed.is_some();
-        let new = in_thread(move || {
+        let backing_up = in_thread(move || {
             for file in new.iter().filter(|file| file.is_backed_up) {
                 let old = if is_installed {
                     to_kept_path(&file.old)
@@ -328,16 +328,31 @@ impl Attempt {
                 }
             }
             Ok(new)
-        })
-        .await?;
+        });
 
+        let before = self.record.clone();
         self.record.forget_replaced(&change.digests);
         self.record.is_command_pending |= change.needs_command();
-        if change.is_forced || !change.lines.is_empty() {
-            // A process that ends before the command has succeeded runs it at its next start.
-            self.save().await?;
+        if !change.is_forced && change.lines.is_empty() {
+            return backing_up.await;
         }
-        Ok(new)
+
+        // Save the record, so that a process that ends before the command has succeeded runs it at its next start.
+        if is_installed || self.plan.is_guarded() {
+            let new = backing_up.await?;
+            self.save().await?;
+            return Ok(new);
+        }
+
+        // Sync both at once, because nothing needs a backup before its file is replaced.
+        let (new, saved) = tokio::join!(backing_up, self.save());
+        if new.is_err() && saved.is_ok() {
+            self.record = before;
+            // If this fails too, the command only runs once more than it has to.
+            let _ = self.save().await;
+        }
+        let new = new?;
+        saved.map(|()| new)
     }
 
     /// Records that the host has the state.
@@ -351,6 +366,7 @@ impl Attempt {
             .filter(|id| !id.is_empty());
         (self.record.index, self.record.tree) = (change.index, change.tree);
         self.record.was_whole = !change.is_partial;
+        self.record.hook.clone_from(&self.plan.hook.source);
         self.record.end_command();
         self.save().await
     }

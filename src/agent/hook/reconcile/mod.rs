@@ -12,6 +12,8 @@
 //! `verify`, `on-failure: rollback` or `rollout` is guarded: it also stores its progress. `registration` leaves the rollouts of removed hooks.
 //! `activate` drives a `rollout::turn::Turn`, with its `observer`, its `process` and the `withheld` services.
 //!
+//! `versions` has the rules for a hook from a key, and `prefix_watch` tells when such keys change.
+//!
 //! `state` reads several keys from one state, and `host` is the variable of that name.
 //! `ansible` has further filters, `trace` names the key in an error, and `lint` has the warnings of `hook check`.
 //! `once` is `hook write`, and `review` checks a change for `diff` and `apply`.
@@ -28,6 +30,7 @@ mod engine;
 mod feed;
 mod file_checks;
 mod filters;
+mod follower;
 mod good;
 mod guard;
 mod host;
@@ -43,6 +46,7 @@ mod output;
 pub(super) mod pattern;
 mod plan;
 mod plan_warnings;
+mod prefix_watch;
 mod prepare;
 mod preview;
 mod process;
@@ -51,6 +55,7 @@ pub(super) mod readers;
 mod record;
 pub(super) mod registration;
 pub(super) mod render;
+mod replica;
 mod review;
 mod rewind;
 mod run;
@@ -63,6 +68,7 @@ pub(super) mod trace;
 pub(super) mod tree;
 mod trial;
 mod unchecked;
+mod versions;
 mod withheld;
 
 pub(crate) use claim::ClaimError;
@@ -70,11 +76,12 @@ pub(super) use feed::Feeds;
 pub(crate) use offline::{OfflineHost, render_offline};
 pub(crate) use once::{OnceError, write_once};
 pub(crate) use plan::StatePlan;
+pub(super) use prefix_watch::PrefixWatch;
 pub(crate) use preview::{KeyChange, Previewer};
 pub(crate) use record::request_retry;
 pub(crate) use render::{check_templates, guess_type_mistakes};
 pub(crate) use review::{Review, Severity, describe_error};
-pub(super) use run::run;
+pub(super) use run::{run, to_progress};
 pub use sandbox::enable_template_sandbox;
 pub(crate) use schedule::Wait;
 pub(crate) use state::read_state;

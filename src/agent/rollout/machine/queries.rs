@@ -1,6 +1,9 @@
 //! The facts about a machine that its host reports.
 
+use std::time::Instant;
+
 use super::{Machine, Progress};
+use crate::fleet::rollout::RolloutStep;
 use crate::fleet::rollout::progress::HookFailure;
 
 impl Machine {
@@ -8,6 +11,20 @@ impl Machine {
     pub(crate) fn is_current(&self) -> bool {
         let has_files = self.target.as_ref().is_some_and(|target| target.is_current);
         has_files && self.progress.unfinished().is_none()
+    }
+
+    /// Returns whether all that is due at this time is to repeat the report that the host has its target.
+    pub(crate) fn only_repeats_at(&self, time: Instant) -> bool {
+        let Some((RolloutStep::Applied { view }, repeat_at)) = &self.reported else {
+            return false;
+        };
+
+        let is_reported = self
+            .target
+            .as_ref()
+            .is_some_and(|target| target.view == *view);
+        let is_saved = self.saved == Some(Progress::Settled);
+        *repeat_at == time && self.is_current() && is_reported && is_saved
     }
 
     /// Returns the reason why the host cannot begin a change.

@@ -10,6 +10,7 @@ use crate::agent::hook::notify::{EXEC_WATCH, Notify};
 use crate::agent::hook::plan::Plan;
 use crate::agent::hook::read_error::ReadError;
 use crate::agent::hook::subject::Api;
+use crate::backoff::{Backoff, jitter};
 use crate::client::Client;
 use crate::plural::counted;
 
@@ -108,6 +109,7 @@ impl Run {
         let handled = self.ledger.handled();
         match listing {
             Ok(mut listing) if listing.index >= handled && !self.is_in_another_cluster() => {
+                self.is_audited = true;
                 self.omit_nul(&mut listing);
                 self.report(&listing);
                 if self.ledger.add_digests(listing.known_at(handled)) {
@@ -183,6 +185,7 @@ pub(super) async fn retry<T>(
     read: impl AsyncFn() -> Result<T, ReadError>,
 ) -> T {
     let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
+    let mut backoff = Backoff::new(RETRY_AFTER, RETRY_AFTER * 3);
     loop {
         let error = match read().await {
             Ok(found) => return found,
@@ -192,7 +195,7 @@ pub(super) async fn retry<T>(
         if notify.update(name, |status| status.block(&text)) {
             print(plan.name.as_deref(), &text);
         }
-        tokio::time::sleep(RETRY_AFTER).await;
+        tokio::time::sleep(jitter(backoff.next_delay())).await;
         client.reload_credentials();
     }
 }

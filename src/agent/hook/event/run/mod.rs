@@ -28,6 +28,7 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::hook::v3::{Warnings, has_nul};
 use crate::agent::hook::watch::{Update, Watch};
 use crate::agent::hook::{PrintLine, sleep_until};
+use crate::backoff::jitter;
 use crate::client::Client;
 use crate::cluster::Address;
 
@@ -79,6 +80,8 @@ struct Run {
     has_listed: bool,
     /// Whether the keys are to be compared with the ledger: the rights of the hook may have changed.
     needs_audit: bool,
+    /// Whether a listing was compared with the ledger since the last possible gap in the events.
+    is_audited: bool,
     /// The warnings that were printed.
     warnings: Warnings,
     /// The existing keys that are left out.
@@ -133,6 +136,7 @@ pub(crate) async fn run(
         exit_code: None,
         has_listed: false,
         needs_audit: false,
+        is_audited: false,
         warnings: Warnings::default(),
     };
     if let Err(missing) = run.plan.spec.check() {
@@ -344,14 +348,14 @@ impl Run {
             }
             Some(Err(error)) if error.is_unavailable() => {
                 self.mark_lost(&format!("no member can be watched ({error}); retrying"));
-                self.source = Source::Retry(Instant::now() + RETRY_AFTER);
+                self.source = Source::Retry(Instant::now() + jitter(RETRY_AFTER));
             }
             Some(Err(error))
                 if error.is_unauthorized() && (self.plan.name.is_some() || has_new_credentials) =>
             {
                 let error = error.explain(&self.plan.subject);
                 self.mark_lost(&format!("may not read the keys ({error}); retrying"));
-                self.source = Source::Retry(Instant::now() + RETRY_AFTER);
+                self.source = Source::Retry(Instant::now() + jitter(RETRY_AFTER));
             }
             Some(Err(error)) => return Err(error),
         }
@@ -374,7 +378,11 @@ impl Run {
             self.source = Source::Relist(None);
         } else {
             self.note_cluster();
-            self.needs_audit = !std::mem::take(&mut self.has_listed) && self.plan.name.is_some();
+            let is_continuous =
+                matches!(&self.source, Source::Watch(watch) if watch.is_continuous());
+            self.is_audited =
+                std::mem::take(&mut self.has_listed) || self.is_audited && is_continuous;
+            self.needs_audit = !self.is_audited && self.plan.name.is_some();
         }
     }
 

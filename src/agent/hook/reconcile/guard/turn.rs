@@ -18,7 +18,6 @@ use crate::agent::services::{
     list_announced, list_reported, read_complete_report, warn_of_unknown_names,
 };
 use crate::client::Fault;
-use crate::client::report::read_own_report;
 use crate::fleet::report::StepFailure;
 use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
 
@@ -54,6 +53,8 @@ pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
     pub(super) liveness: ServiceLiveness,
     surveyed_at: Option<Instant>,
+    /// The services in the step that has just reported the host as up to date.
+    pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<StepFailure>,
     /// Whether `verify` failed already before the last change, on a host that had lost some of its services.
@@ -83,7 +84,7 @@ impl Guard {
             keys: self
                 .attempt
                 .plan
-                .subjects()
+                .watched_subjects()
                 .into_iter()
                 .map(|one| one.key)
                 .collect(),
@@ -183,7 +184,7 @@ impl Guard {
         };
 
         let announcers = &report.items.services;
-        let warnings = warn_of_unknown_names(plan.named_services(), announcers).await;
+        let warnings = warn_of_unknown_names(&plan.list_expected_services(), announcers).await;
         for warning in &warnings {
             self.print(&format!("warning: {warning}"));
         }
@@ -306,12 +307,10 @@ impl Guard {
             }
             RolloutStep::Applied { .. } => {
                 // Do not wait for a starting daemon, because this step is repeated.
-                if let Ok(report) = read_own_report(&self.attempt.client).await {
-                    facts.services = list_reported(&report)
-                        .into_iter()
-                        .map(|service| service.key)
-                        .collect();
+                if let Some(services) = self.list_own_services().await {
+                    facts.services = services;
                 }
+                self.turn.reported_services = Some(facts.services.clone());
             }
             RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }
@@ -381,10 +380,15 @@ impl Guard {
         else {
             return;
         };
-        let Some(tree) = read_past(client, &plan.subjects(), &good).await else {
+        let Some(tree) = read_past(client, &plan.watched_subjects(), &good).await else {
             self.turn.lacks_last_good = true;
             return;
         };
+        if plan.is_outdated_in(&tree) {
+            self.turn.lacks_last_good = true;
+            return;
+        }
+
         // The rendering reports its error.
         let _ = look_up_host(plan, &tree, client).await;
         let prepared = prepare(Arc::clone(plan), Arc::new(tree), Ok(())).await;

@@ -96,10 +96,10 @@ async fn run_in_slot(
         });
 
         drop(slot);
-        drop(pool);
 
-        // The caller may have cancelled the job.
+        // The caller may have cancelled the job. It need not wait for the end of the child.
         let _ = sender.send(result);
+        drop(pool);
     });
     receiver.await.map_err(io::Error::other)?
 }

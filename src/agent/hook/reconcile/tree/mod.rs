@@ -45,6 +45,8 @@ pub(in crate::agent::hook) struct Tree {
     remote: Option<Arc<RemoteNodes>>,
     /// The v3 keys that are not clean paths, with their values.
     omitted: OrdMap<Bytes, Bytes>,
+    /// The number of keys in the v3 range of its watch, with those that are not below the key of the hook.
+    pub(super) range_keys: usize,
     /// Whether it may lack keys that the user may not read.
     pub(super) is_partial: bool,
     /// The part of the keys that its watch follows.
@@ -96,6 +98,7 @@ impl Tree {
             nodes: OrdMap::new(),
             remote: None,
             omitted: OrdMap::new(),
+            range_keys: 0,
             is_partial: false,
             coverage: Coverage::Whole,
             has_kept_keys: false,
@@ -120,7 +123,12 @@ impl Tree {
         let mut tree = parts[0].clone();
         if parts.len() > 1 {
             for part in &parts[1..] {
-                tree.nodes.extend(part.nodes.clone());
+                // Insert into the larger map, whose structure stays shared.
+                let mut smaller = part.nodes.clone();
+                if smaller.len() > tree.nodes.len() {
+                    std::mem::swap(&mut smaller, &mut tree.nodes);
+                }
+                tree.nodes.extend(smaller);
                 tree.omitted.extend(part.omitted.clone());
                 tree.is_partial |= part.is_partial;
             }
@@ -199,6 +207,7 @@ impl Tree {
     /// Builds it from the v3 keys of a hook's range.
     pub(super) fn from_range(subject: &Subject, range: Range, warnings: &mut Warnings) -> Self {
         let mut tree = Self::empty(&subject.key, Api::V3, range.index);
+        tree.range_keys = range.count;
         for kv in range.keys {
             tree.write(&kv.key, Some(&kv.value), kv.lease != 0, warnings);
         }
@@ -291,6 +300,12 @@ impl Tree {
                 && to_index(kv.mod_revision) > listed
             {
                 let value = (event.r#type != EventType::Delete as i32).then_some(&kv.value);
+                if value.is_none() {
+                    self.range_keys = self.range_keys.saturating_sub(1);
+                } else if kv.version == 1 {
+                    self.range_keys += 1;
+                }
+
                 if v3::is_within(subject, &kv.key) {
                     self.write(&kv.key, value, kv.lease != 0, warnings);
                 }

@@ -1,0 +1,108 @@
+//! The wait of a hook with `rollout` that is up to date. It repeats its step only if the result may be another one.
+
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep, timeout};
+
+use super::Guard;
+use crate::agent::hook::sleep_until;
+use crate::agent::services::list_reported;
+use crate::client::report::read_own_report;
+use crate::fleet::rollout::{Gap, TurnNews};
+
+/// The longest wait for news. A member responds after 10 minutes.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
+
+/// The interval at which the services of this host are compared with those of the last step.
+const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The shortest time until a failed watch is reported.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The end of a wait.
+enum Wakeup {
+    Due,
+    News(Box<TurnNews>),
+    Failed,
+}
+
+impl Guard {
+    /// Waits until a time or for news, which the machine gets. Cancel safe.
+    pub(super) async fn wait_for_news(&mut self, until: Option<Instant>) {
+        let services = self.turn.reported_services.take();
+        let wakeup = match services {
+            Some(services) if self.is_idle_until(until) => tokio::select! {
+                wakeup = self.watch_while_idle() => wakeup,
+                () = self.wait_for_other_services(&services) => Wakeup::Due,
+            },
+            Some(_) | None => tokio::select! {
+                () = sleep_until(until) => Wakeup::Due,
+                news = self.watch_turn() => news.map(Box::new).map_or(Wakeup::Failed, Wakeup::News),
+            },
+        };
+
+        match wakeup {
+            Wakeup::Due => {}
+            Wakeup::News(news) => self.machine.hear(*news, Instant::now()),
+            Wakeup::Failed => self.machine.repeat(Instant::now()),
+        }
+    }
+
+    fn is_idle_until(&self, until: Option<Instant>) -> bool {
+        // Only a local daemon ends the watch when its member is lost.
+        let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
+
+        // With each step, the members look for keys that the hook may not read.
+        let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
+        let reads_all = matches!(gap, None | Some(Gap::Key));
+
+        has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
+    }
+
+    /// Makes one long watch. A member up to 0.3.0 ends it after 30 s, and so still gets every repetition.
+    async fn watch_while_idle(&self) -> Wakeup {
+        let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
+        else {
+            return Wakeup::Due;
+        };
+
+        // Keep the digest out of the URL, where a proxy may log it.
+        let known = TurnNews {
+            proven: None,
+            ..known.clone()
+        };
+        let earliest = Instant::now() + FAILURE_PAUSE;
+        let watching = self
+            .attempt
+            .client
+            .watch_idle_turn(&registration.group, &known);
+
+        match timeout(WATCH_TIMEOUT, Box::pin(watching)).await {
+            Ok(Ok(news)) if news.differs_from(&known) => Wakeup::News(Box::new(news)),
+            Ok(Ok(_)) => Wakeup::Due,
+            Ok(Err(_)) | Err(_) => {
+                sleep_until(Some(earliest)).await;
+                Wakeup::Failed
+            }
+        }
+    }
+
+    async fn wait_for_other_services(&self, reported: &[String]) {
+        loop {
+            sleep(SERVICES_INTERVAL).await;
+            if Box::pin(self.list_own_services())
+                .await
+                .is_some_and(|keys| keys != reported)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Returns the keys of the services in the report of this host; none if its daemon does not respond.
+    pub(super) async fn list_own_services(&self) -> Option<Vec<String>> {
+        let report = read_own_report(&self.attempt.client).await.ok()?;
+        let services = list_reported(&report).into_iter();
+        Some(services.map(|service| service.key).collect())
+    }
+}

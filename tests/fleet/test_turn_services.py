@@ -287,6 +287,24 @@ def test_a_rollback_that_passes_verify_ends_the_turn(site):
     assert "the rollback has passed verify, but /services/web/w1 is failing" in host.read_log()
 
 
+@pytest.mark.parametrize("api", ["v2"])
+def test_a_rollback_does_not_keep_restarting_a_service_because_another_one_is_down(site):
+    host = site.backends[0]
+    site.processes.start("api", *host.etcdctl, "announce", "/services/api/w1", "w1")
+    wait_for_announcer(host, "announced", "api")
+    start_hook(site, verify=None, verify_timeout=3)
+
+    hold = begin_held(host, "second")
+    down = host.flag("down")
+    wait_for_announcer(host, "failing")
+    hold.unlink()
+    wait_for(lambda: host.read_log().count("not announced again") >= 4, "the rollback fails repeatedly")
+
+    down.unlink()
+    site.wait_for_phase("rolled-back", host)
+    assert host.count("begins", "first") == 1
+
+
 @pytest.mark.parametrize("api", ["v3"])
 def test_a_hook_without_services_may_make_a_check_fail(site):
     host = start_hook(site, verify=None, services=[])

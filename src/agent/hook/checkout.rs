@@ -10,12 +10,13 @@ use std::{fs, io};
 use super::command::{self, CommandSpec, Input};
 use super::plan::TIMEOUT;
 use super::schema::file::{Hook, Problem, parse};
-use super::schema::template::{Template, TemplateText};
+use super::schema::key_hook::parse_key_hook;
+use super::schema::template::Template;
 use super::shutdown::Shutdown;
+use crate::api::Api;
 use crate::host::atomic_file::{self, Attributes};
 use crate::host::target::{Missing, open_target};
 use crate::user_file;
-use crate::yaml::read::read_first;
 
 /// The permissions of a file without `mode`, as on a new host.
 const DEFAULT_MODE: u32 = 0o644;
@@ -32,13 +33,12 @@ pub(crate) struct CheckoutHook {
 pub(crate) enum CheckoutError {
     #[error("cannot read {0}: {1}")]
     Unreadable(String, io::Error),
-    /// The file or key of the hook, and its problems.
+    /// The file of the hook, and its problems.
     #[error("{}", format_problems(.0, .1))]
     Invalid(String, Vec<Problem>),
-    #[error(
-        "{0}: a hook in a key cannot read a local file; replace `source` by `source-key` or `inline`"
-    )]
-    LocalSource(String),
+    /// The key of the hook, and its problems.
+    #[error("{0}: {1}")]
+    InvalidKey(String, String),
     #[error("cannot write {0}: {1}")]
     Write(PathBuf, io::Error),
     /// The file, and the outcome of its check.
@@ -64,19 +64,9 @@ impl CheckoutHook {
     }
 
     /// Parses a hook that is the value of a key. Such a hook is strict by default.
-    pub(crate) fn from_key(key: &str, value: &[u8]) -> Result<Self, CheckoutError> {
-        let text = decode(key, user_file::read_bytes_from(value, user_file::SIZE_MAX))?;
-        let mut hook =
-            parse(&text).map_err(|problems| CheckoutError::Invalid(key.to_owned(), problems))?;
-
-        // CI renders pull requests, so a keys file must not reach CI's own files.
-        let is_local = |template: &Template| matches!(template.text, TemplateText::File(_));
-        if hook.templates.iter().any(is_local) {
-            return Err(CheckoutError::LocalSource(key.to_owned()));
-        }
-
-        let sets_strict = read_first(&text).is_ok_and(|(node, _)| node.get("strict").is_some());
-        hook.files.is_strict |= !sets_strict;
+    pub(crate) fn from_key(api: Api, key: &str, value: &[u8]) -> Result<Self, CheckoutError> {
+        let hook = parse_key_hook(api, key, value)
+            .map_err(|problems| CheckoutError::InvalidKey(key.to_owned(), problems))?;
         Ok(Self {
             hook,
             directory: PathBuf::new(),

@@ -11,6 +11,7 @@
 //!
 //! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
 //! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
+//! The `service` starts a `task` for each hook of its `set`, and for each one that `source` takes from keys.
 //!
 //! Nothing here prints: lines for people go through a `PrintLine` that the caller provides.
 
@@ -32,10 +33,13 @@ mod read_error;
 mod reconcile;
 mod schema;
 mod service;
+mod set;
 mod shutdown;
+mod source;
 pub(crate) mod status;
 mod subject;
 mod tail;
+mod task;
 mod user;
 mod v3;
 mod watch;
@@ -68,8 +72,12 @@ pub(crate) use reconcile::{
 };
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::file::from_node;
+pub(crate) use schema::key_hook::parse_key_hook;
 pub(crate) use schema::keys::{HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
-pub(crate) use service::{HookSet, run_hooks, run_watch};
+pub(crate) use schema::opt_in::{OPT_IN_FILE, parse_opt_in, read_opt_in};
+pub(crate) use schema::stored::read_key_hooks;
+pub(crate) use service::{run_hooks, run_watch};
+pub(crate) use set::HookSet;
 pub(crate) use shutdown::Shutdown;
 pub(crate) use subject::{Api, Subject};
 

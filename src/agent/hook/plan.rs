@@ -98,6 +98,19 @@ impl HookPlan {
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
     }
 
+    /// Returns the plan for one run. That of a changed hook from a key depends on the version that last passed.
+    pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
+        let mut plan = self.clone();
+
+        if let Self::State(present) = &mut plan
+            && let Some(hook) = present.read_previous_version()
+            && let Ok(Self::State(previous)) = Self::new(&present.name, &hook, directory, state)
+        {
+            present.succeed(*previous);
+        }
+        plan
+    }
+
     /// The command.
     pub(crate) fn spec(&self) -> &CommandSpec {
         match self {

@@ -2,81 +2,29 @@
 //! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::{Interval, interval};
 
 use super::PrintLine;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
 use super::reconcile::registration::{keep_leaving, leave_obsolete};
-use super::reconcile::{self, Feeds};
+use super::reconcile::to_progress;
 use super::schema::directory::HookDirectory;
-use super::schema::file::Hook;
+use super::schema::file::{Hook, KeySource};
+use super::set::{Changes, HookSet, LoadedHook, LoadedHooks};
 use super::shutdown::{Shutdown, Stage};
+use super::source::KeyHooks;
 use super::status;
-use super::subject::Api;
+use super::task::{Connection, HookTask};
 use crate::client::Client;
 use crate::client::report::Publisher;
+use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::report::Notices;
-
-/// The interval at which hook files are polled.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The delay before a hook starts again whose state file cannot be used, or whose watch was refused.
-const RETRY_AFTER: Duration = Duration::from_secs(30);
-
-/// The hooks that a process runs.
-pub(crate) struct HookSet {
-    /// The directory of their files.
-    pub(crate) directory: PathBuf,
-    /// Their names; none for all files of the directory.
-    pub(crate) names: Option<Vec<String>>,
-    /// The directory of their state and status files.
-    pub(crate) state: PathBuf,
-}
-
-/// A hook that is ready to run.
-pub(crate) struct LoadedHook {
-    hook: Hook,
-    plan: HookPlan,
-}
-
-impl LoadedHook {
-    /// Returns the API of its keys.
-    pub(crate) fn api(&self) -> Api {
-        self.hook.api
-    }
-}
-
-/// Hooks by name; `None` for one whose file was refused.
-pub(crate) type LoadedHooks = BTreeMap<String, Option<LoadedHook>>;
-
-impl HookSet {
-    /// Read the files of the hooks, and report each error to `refuse`. None if the directory cannot be used.
-    pub(crate) fn load(&self, mut refuse: impl FnMut(PlanError)) -> Option<LoadedHooks> {
-        let hooks = HookDirectory::open(&self.directory);
-        let hooks = hooks.map_err(|error| refuse(PlanError::File(error))).ok()?;
-        let names = self.names.as_deref().unwrap_or(hooks.names());
-        let mut loaded = LoadedHooks::new();
-        for name in names {
-            let hook = hooks.read(name).map_err(PlanError::File).and_then(|hook| {
-                let plan = HookPlan::new(name, &hook, &self.directory, &self.state)?;
-                Ok(LoadedHook { hook, plan })
-            });
-            loaded.insert(name.clone(), hook.map_err(&mut refuse).ok());
-        }
-        Some(loaded)
-    }
-}
 
 /// Run one watch until it ends, and return its exit code. Must be called in a `LocalSet`.
 ///
@@ -106,28 +54,43 @@ pub(crate) async fn run_watch(
 
 /// Run hooks until the shutdown. A hook that fails does not end the others. Must be called in a `LocalSet`.
 ///
+/// Hooks from keys use `verified_client`, which falls back on no unverified endpoint.
+///
 /// # Errors
 ///
 /// The error of a hook that is the only named one; [`RunError::Lost`] if the task of a hook panicked.
 pub(crate) async fn run_hooks(
     set: HookSet,
-    hooks: LoadedHooks,
+    mut hooks: LoadedHooks,
     client: Arc<Client>,
+    verified_client: Arc<Client>,
     shutdown: &Shutdown,
     print: PrintLine,
 ) -> Result<(), RunError> {
     report_removed(&set, &client).await;
 
-    let names = hooks.keys().cloned();
+    let mut key_hooks = KeyHooks::new(&set.directory, &set.state, &verified_client, print);
+    if set.names.is_none() {
+        key_hooks.read_opt_in();
+    }
+    add_key_hooks(&mut hooks, &key_hooks, &set, print);
+
+    // A host that has only the opt-in is ready at once.
+    let is_empty = hooks.is_empty();
+    let names = hooks
+        .keys()
+        .cloned()
+        .chain(is_empty.then(|| SOURCE_NAME.to_owned()));
     let notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
     let mut service = Service {
         notify: Rc::new(notify),
         is_single: set.names.as_ref().is_some_and(|names| names.len() == 1),
         changes: Changes::new(&set).map_err(RunError::Signal)?,
         set,
-        client,
+        connection: Connection::new(Arc::clone(&client)),
+        verified: Connection::new(verified_client),
+        key_hooks,
         print,
-        feeds: Rc::default(),
         refused: BTreeSet::new(),
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
@@ -139,7 +102,11 @@ pub(crate) async fn run_hooks(
             None => service.refuse(name),
         }
     }
-    let (state, client) = (service.set.state.clone(), Arc::clone(&service.client));
+    if is_empty {
+        service.notify.mark_started(SOURCE_NAME);
+    }
+
+    let state = service.set.state.clone();
     let wake = Rc::clone(&service.leaving);
     let result = tokio::select! {
         result = service.run_until_stopped(shutdown) => result,
@@ -149,6 +116,25 @@ pub(crate) async fn run_hooks(
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
+}
+
+/// Adds the hooks from keys that have no local namesake.
+fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, print: PrintLine) {
+    for (name, hook) in key_hooks.list() {
+        if hooks.contains_key(&name) {
+            continue;
+        }
+
+        let loaded = hook.and_then(|hook| {
+            let plan = HookPlan::new(&name, &hook, &set.directory, &set.state)
+                .map_err(|error| error.to_string())?;
+            Ok(LoadedHook { hook, plan })
+        });
+        if let Err(error) = &loaded {
+            print(Some(&name), error);
+        }
+        hooks.insert(name, loaded.ok());
+    }
 }
 
 /// Reports the hooks whose files were removed while no process ran them, so that no change waits for them.
@@ -174,14 +160,42 @@ struct RunningHook {
     is_removed: bool,
 }
 
+impl RunningHook {
+    /// Tells it to end, for its removal or for the `next` version.
+    fn stop(&self, next: Option<&Hook>) {
+        // A hook from a key finishes its change, unless the next version can take over all of its files.
+        let can_hand_over = next.is_some_and(|next| {
+            let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
+            next.is_by_state()
+                && self
+                    .hook
+                    .templates
+                    .iter()
+                    .all(|template| writes(&template.dest))
+        });
+        let must_finish = self.hook.source.is_some() && self.hook.is_by_state() && !can_hand_over;
+
+        let stage = if must_finish {
+            Stage::Retiring
+        } else {
+            Stage::Stopping
+        };
+        if *self.stage.borrow() == Stage::Running {
+            self.stage.send_replace(stage);
+        }
+    }
+}
+
 struct Service {
     set: HookSet,
     /// Whether the error of a hook ends the process.
     is_single: bool,
-    client: Arc<Client>,
+    connection: Connection,
+    /// The connection of the hooks from keys.
+    verified: Connection,
+    key_hooks: KeyHooks,
     notify: Rc<Notify>,
     print: PrintLine,
-    feeds: Rc<Feeds>,
     /// The hooks that do not run because their files were refused.
     refused: BTreeSet<String>,
     running: BTreeMap<String, RunningHook>,
@@ -198,6 +212,7 @@ impl Service {
         loop {
             let is_stopping = *stage.borrow_and_update() >= Stage::Stopping;
             if !is_stopping {
+                self.report_key_hooks();
                 let hooks = self.running.values();
                 shutdown.set_grace(hooks.filter_map(|hook| hook.hook.timeout));
             } else {
@@ -215,37 +230,85 @@ impl Service {
                 () = notify.maintain() => {}
                 is_requested = self.changes.next(), if !is_stopping => {
                     if is_requested {
-                        self.client.reload_credentials();
+                        self.connection.client.reload_credentials();
+                        self.verified.client.reload_credentials();
+                    }
+                    if self.set.names.is_none() {
+                        self.key_hooks.read_opt_in();
                     }
                     self.reload();
+                }
+                has_changed = self.key_hooks.next(), if !is_stopping => {
+                    if has_changed {
+                        self.reload();
+                    }
                 }
                 _ = stage.changed() => {}
             }
         }
     }
 
+    /// Updates the status of `hooks-from` and of its hooks.
+    fn report_key_hooks(&mut self) {
+        if self.set.names.is_some() {
+            return;
+        }
+        if self
+            .key_hooks
+            .forget_ended(|name| self.running.contains_key(name))
+        {
+            self.leaving.notify_one();
+        }
+
+        let mut is_settled = true;
+        for (name, running) in &self.running {
+            if running.hook.source.is_some() {
+                is_settled &= !running.is_removed && running.next.is_none();
+                self.notify.update(name, |status| {
+                    status.source_obstacle = self.key_hooks.find_obstacle(name)
+                });
+            }
+        }
+        self.key_hooks.report(&self.notify, is_settled);
+    }
+
     /// Shows a hook whose file was refused as failing, unless it still runs as it was.
     fn refuse(&mut self, name: String) {
-        if !self.running.contains_key(&name) && HookDirectory::has_file(&self.set.directory, &name)
-        {
+        let is_local = HookDirectory::has_file(&self.set.directory, &name);
+        let source = if is_local {
+            None
+        } else {
+            self.key_hooks.find_label(&name)
+        };
+
+        if !self.running.contains_key(&name) && (is_local || source.is_some()) {
             // Take its keys from its last run, so that their changes do not succeed without it.
             let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
             self.notify.update(&name, |status| {
                 status.directory = std::path::absolute(&self.set.directory).ok();
                 status.progress = status::read(&path).and_then(|last| last.progress);
-                status.fail_to_start("invalid file, see etcdctl hook check");
+                status.source = source;
+                status.fail_to_start(if is_local {
+                    "invalid file, see etcdctl hook check"
+                } else {
+                    "cannot start, see etcdctl hook check"
+                });
             });
             self.notify.mark_started(&name);
             self.refused.insert(name);
         }
     }
 
-    fn start(&mut self, name: &str, LoadedHook { hook, plan }: LoadedHook) {
+    fn start(&mut self, name: &str, LoadedHook { hook, mut plan }: LoadedHook) {
+        if let HookPlan::State(plan) = &mut plan {
+            plan.is_from_change = hook.source.is_some() && self.key_hooks.is_following;
+        }
+
         self.refused.remove(name);
         for warning in hook.list_warnings() {
             (self.print)(Some(name), &format!("warning: {warning}"));
         }
-        let feeds = Rc::clone(&self.feeds);
+
         let key = plan.subject().label();
         self.notify.update(name, |status| {
             (status.key, status.index, status.held) = (key, None, None);
@@ -253,6 +316,14 @@ impl Service {
             status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
             status.inputs = hook.to_template_inputs();
+            status.source = hook.source.as_ref().map(KeySource::label);
+            status.source_obstacle = None;
+            status.is_outdated = false;
+
+            // The report that confirms a change of the hook's key must already say that the hook has yet to apply it.
+            if let HookPlan::State(plan) = &plan {
+                status.progress = Some(to_progress(plan));
+            }
             if !hook.is_by_state() {
                 status.follower = None;
                 status.progress = None;
@@ -263,53 +334,29 @@ impl Service {
             (status.stopped, status.failing, status.running_since) = (false, None, None);
             (status.rolled_back, status.halted, status.queued) = (None, None, None);
         });
+
         let (sender, stage) = watch::channel(Stage::Running);
-        let (client, notify, print) = (
-            Arc::clone(&self.client),
-            Rc::clone(&self.notify),
-            self.print,
-        );
-        let (of_task, is_single) = (String::from(name), self.is_single);
-        self.tasks.spawn_local(async move {
-            loop {
-                let (client, notify) = (Arc::clone(&client), Rc::clone(&notify));
-                let ended = match plan.clone() {
-                    HookPlan::Events(plan) => {
-                        run(plan, client, stage.clone(), Rc::clone(&notify), print).await
-                    }
-                    HookPlan::State(plan) => {
-                        let feed = feeds.subscribe(&client, &plan.subjects());
-                        reconcile::run(
-                            *plan,
-                            feed,
-                            client,
-                            stage.clone(),
-                            Rc::clone(&notify),
-                            print,
-                        )
-                        .await
-                    }
-                };
-                notify.update(&of_task, |status| status.has_lock = false);
-                match ended {
-                    Err(error) if !is_single => {
-                        let seconds = RETRY_AFTER.as_secs();
-                        print(
-                            Some(&of_task),
-                            &format!("{error}; starting again in {seconds} s"),
-                        );
-                        notify.update(&of_task, |status| status.fail_to_start("cannot start"));
-                        notify.mark_started(&of_task);
-                        let mut stage = stage.clone();
-                        let stopped = stage.wait_for(|stage| *stage >= Stage::Stopping);
-                        if tokio::time::timeout(RETRY_AFTER, stopped).await.is_ok() {
-                            return (of_task, Ok(0));
-                        }
-                    }
-                    ended => return (of_task, ended),
-                }
-            }
-        });
+        let is_from_key = hook.source.is_some();
+        let connection = if is_from_key {
+            &self.verified
+        } else {
+            &self.connection
+        };
+        let task = HookTask {
+            name: name.to_owned(),
+            plan,
+            is_from_key,
+            is_single: self.is_single,
+            directory: self.set.directory.clone(),
+            state: self.set.state.clone(),
+            connection: connection.clone(),
+            stage,
+            notify: Rc::clone(&self.notify),
+            leaving: Rc::clone(&self.leaving),
+            print: self.print,
+        };
+        self.tasks.spawn_local(task.run());
+
         let running = RunningHook {
             hook,
             stage: sender,
@@ -346,6 +393,41 @@ impl Service {
         Ok(())
     }
 
+    /// Stops the hooks that have neither a file nor a key.
+    fn stop_removed(&mut self) {
+        let exists = |name: &str| {
+            HookDirectory::has_file(&self.set.directory, name)
+                || self.key_hooks.find_label(name).is_some()
+        };
+
+        self.running.retain(|name, running| {
+            if running.is_removed || exists(name) {
+                return true;
+            }
+
+            let text = match &running.hook.source {
+                Some(source) => format!(
+                    "{} was removed; stopping it, and leaving its files",
+                    source.label()
+                ),
+                None => String::from("its file was removed; stopped"),
+            };
+            (self.print)(Some(name), &text);
+
+            running.stop(None);
+            running.is_removed = true;
+            running.next = None;
+            if running.has_ended {
+                self.notify.remove(name);
+            }
+            !running.has_ended
+        });
+
+        for name in self.refused.extract_if(.., |name| !exists(name)) {
+            self.notify.remove(&name);
+        }
+    }
+
     /// Read the files again: start new hooks, restart changed ones, and stop removed ones. A hook whose file has
     /// errors keeps running as it was.
     fn reload(&mut self) {
@@ -353,93 +435,42 @@ impl Service {
         let print = self.print;
         let report =
             |error: PlanError| error.to_string().lines().for_each(|line| print(None, line));
-        let Some(loaded) = self.set.load(report) else {
+        let Some(mut loaded) = self.set.load(report) else {
             return;
         };
-        let directory = &self.set.directory;
-        HookDirectory::warn_of_misnamed(directory, print);
-        self.running.retain(|name, hook| {
-            if hook.is_removed || HookDirectory::has_file(directory, name) {
-                return true;
-            }
-            print(Some(name), "its file was removed; stopped");
-            hook.stage.send_replace(Stage::Stopping);
-            (hook.is_removed, hook.next) = (true, None);
-            if hook.has_ended {
-                self.notify.remove(name);
-            }
-            !hook.has_ended
-        });
-        for name in self
-            .refused
-            .extract_if(.., |name| !HookDirectory::has_file(directory, name))
-        {
-            self.notify.remove(&name);
-        }
+        HookDirectory::warn_of_misnamed(&self.set.directory, print);
+        add_key_hooks(&mut loaded, &self.key_hooks, &self.set, print);
+        self.stop_removed();
+
         for (name, new) in loaded {
             let Some(new) = new else {
                 self.refuse(name);
                 continue;
             };
+
+            let origin = new
+                .hook
+                .source
+                .as_ref()
+                .map_or_else(|| String::from("its file"), KeySource::label);
             match self.running.get_mut(&name) {
                 Some(hook) if hook.hook == new.hook && !hook.is_removed => {}
                 Some(hook) if !hook.has_ended => {
                     print(
                         Some(&name),
-                        "its file has changed; restarting it when its command has ended",
+                        &format!("{origin} has changed; restarting it when its command has ended"),
                     );
+                    hook.stop(Some(&new.hook));
                     hook.hook = new.hook.clone();
                     (hook.is_removed, hook.next) = (false, Some(new));
-                    hook.stage.send_replace(Stage::Stopping);
                 }
                 Some(_) | None => {
-                    print(Some(&name), "its file is new or has changed; started");
+                    print(
+                        Some(&name),
+                        &format!("{origin} is new or has changed; started"),
+                    );
                     self.start(&name, new);
                 }
-            }
-        }
-    }
-}
-
-/// Tells when to read the files of the hooks again: at SIGHUP, and when one has changed and was not changed since the
-/// last poll, so that a file is not read while it is written.
-struct Changes {
-    directory: PathBuf,
-    hangup: Signal,
-    clock: Interval,
-    /// The files as they were read, and as they were at the last poll.
-    read: Vec<String>,
-    last: Vec<String>,
-}
-
-impl Changes {
-    fn new(set: &HookSet) -> io::Result<Self> {
-        let files = HookDirectory::signature(&set.directory);
-        Ok(Self {
-            directory: set.directory.clone(),
-            hangup: signal(SignalKind::hangup())?,
-            clock: interval(POLL_INTERVAL),
-            last: files.clone(),
-            read: files,
-        })
-    }
-
-    /// Resolves when the files are to be read, and returns whether SIGHUP asked for it. Cancel safe.
-    async fn next(&mut self) -> bool {
-        loop {
-            tokio::select! {
-                _ = self.hangup.recv() => {
-                    self.read = HookDirectory::signature(&self.directory);
-                    return true;
-                }
-                _ = self.clock.tick() => {}
-            }
-            let files = HookDirectory::signature(&self.directory);
-            let is_settled = files == self.last;
-            self.last = files;
-            if is_settled && self.last != self.read {
-                self.read.clone_from(&self.last);
-                return false;
             }
         }
     }

@@ -19,6 +19,8 @@ const GRACE: Duration = Duration::from_secs(30);
 pub(super) enum Stage {
     /// No signal was received.
     Running,
+    /// A state hook begins no further change, but finishes the present one and its rollback. No signal causes this stage.
+    Retiring,
     /// No more commands are started; those that run may finish.
     Stopping,
     /// Commands that run get SIGTERM.

@@ -2,11 +2,16 @@
 
 use std::path::Path;
 
+use super::STATE_DIRECTORY;
 use super::hook_service::print_line;
-use crate::agent::hook::{Api, HookDirectory, HookPlan, KeyChange, Previewer, describe_error};
+use crate::agent::hook::{
+    Api, HookDirectory, HookPlan, KeyChange, Previewer, describe_error, parse_key_hook,
+    read_key_hooks, read_opt_in,
+};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::indent_safely;
+use crate::fleet::hook_keys::to_hook_name;
 
 /// Returns the differences that a change would make to the files of this host's hooks. Fails if a template would.
 pub(crate) async fn render_changes(
@@ -16,8 +21,10 @@ pub(crate) async fn render_changes(
     changes: &[KeyChange<'_>],
     shows_values: bool,
 ) -> Result<String, Exit> {
-    let hooks =
+    let mut hooks =
         HookDirectory::open(directory).map_err(|error| Exit::plain(1, error.to_string()))?;
+
+    add_changed_key_hooks(&mut hooks, api, changes)?;
 
     let mut previewer = Previewer::after(changes);
     let mut text = String::new();
@@ -27,7 +34,10 @@ pub(crate) async fn render_changes(
             Ok(HookPlan::State(_) | HookPlan::Events(_)) => continue,
             Err(error) => return Err(Exit::plain(1, error.to_string())),
         };
-        if !previewer.is_affected(&plan) {
+        let source = hooks.read(name).ok().and_then(|hook| hook.source);
+        let is_changed = source
+            .is_some_and(|source| changes.iter().any(|(key, _)| *key == source.key.as_bytes()));
+        if !is_changed && !previewer.is_affected(&plan) {
             continue;
         }
 
@@ -55,4 +65,36 @@ pub(crate) async fn render_changes(
         );
     }
     Ok(text)
+}
+
+/// Adds the hooks that this host has from keys, in the versions that the change leaves.
+fn add_changed_key_hooks(
+    hooks: &mut HookDirectory,
+    api: Api,
+    changes: &[KeyChange<'_>],
+) -> Result<(), Exit> {
+    let failed = |error: String| Exit::plain(1, error);
+    let opt_in = read_opt_in(hooks.path()).map_err(failed)?;
+    let Some(opt_in) = opt_in.filter(|opt_in| opt_in.api == api) else {
+        return Ok(());
+    };
+
+    let mut key_hooks = read_key_hooks(hooks.path(), Path::new(STATE_DIRECTORY)).map_err(failed)?;
+    for (key, value) in changes {
+        let key = String::from_utf8_lossy(key);
+        key_hooks.retain(|_, hook| hook.source.as_ref().is_some_and(|source| source.key != key));
+
+        let is_hook = opt_in
+            .prefixes
+            .iter()
+            .any(|prefix| key.starts_with(&format!("{prefix}/")));
+        if is_hook && let Some(value) = value {
+            let hook = parse_key_hook(api, &key, value)
+                .map_err(|error| failed(format!("{key}: {error}")))?;
+            key_hooks.insert(to_hook_name(&key).to_owned(), hook);
+        }
+    }
+
+    hooks.add_key_hooks(key_hooks);
+    Ok(())
 }

@@ -17,7 +17,7 @@ use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
 
 /// Check the files of these hooks, and render their templates from the keys if a member can be reached. With
-/// `must_render`, keys that cannot be read are an error.
+/// `must_render`, keys that cannot be read are an error. `errors` are those that were found before.
 ///
 /// # Errors
 ///
@@ -27,8 +27,8 @@ pub(crate) fn check(
     hooks: &HookDirectory,
     names: &[String],
     must_render: bool,
+    mut errors: Vec<String>,
 ) -> Result<(), Exit> {
-    let mut errors = Vec::new();
     let (mut plans, mut subjects) = (Vec::new(), Vec::new());
     for name in names {
         for warning in hooks
@@ -243,7 +243,8 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
             .unwrap_or_default();
 
         for plan in plans {
-            for warning in warn_of_unknown_names(plan.named_services(), &announcers).await {
+            for warning in warn_of_unknown_names(&plan.list_expected_services(), &announcers).await
+            {
                 print_line(Some(&plan.name), &format!("warning: {warning}"));
             }
         }

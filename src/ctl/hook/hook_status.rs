@@ -72,6 +72,15 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     let table = table::aligned(["NAME", "KEY", "INDEX", "STATUS", "DETAIL"], &rows);
     let mut text = format!("{}\n\n{table}", status::summarize(hooks, now));
 
+    for (name, hook) in hooks {
+        if let Some(source) = &hook.source {
+            text += &format!("\n{name} comes from {source}");
+        }
+    }
+    if !text.ends_with('\n') {
+        text.push('\n');
+    }
+
     let notices = status::list_notices(hooks);
     if !notices.is_empty() {
         text += &format!("\nwarning: {}\n", notices.join("\nwarning: "));

@@ -1,11 +1,13 @@
 //! `etcdctl hook write`.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{Arg, ArgMatches, Command};
 
 use super::hook_service::{ConnectRetry, print_line, serve};
+use super::key_hooks::to_verified_client;
 use crate::agent::hook::{HookDirectory, HookPlan, OnceError, StatePlan, write_once};
 use crate::ctl::{Exit, GlobalOptions, args};
 
@@ -68,6 +70,18 @@ pub(super) fn run(
         async |client, shutdown| {
             for plan in plans {
                 let name = plan.name.clone();
+                let is_from_key = hooks.read(&name).is_ok_and(|hook| hook.source.is_some());
+                let client = if is_from_key {
+                    to_verified_client(global, &client)
+                } else {
+                    Some(Arc::clone(&client))
+                };
+                let Some(client) = client else {
+                    return Err(Exit::usage(format!(
+                        "the hook {name} is from a key, and needs the unix socket or TLS with a CA"
+                    )));
+                };
+
                 let written = write_once(plan, &client, deadline, shutdown, print_line).await;
                 written.map_err(|error| to_exit(&name, &error))?;
             }
@@ -77,7 +91,7 @@ pub(super) fn run(
 }
 
 fn read_plan(hooks: &HookDirectory, name: &str, state: &Path) -> Result<StatePlan, Exit> {
-    match HookPlan::read(hooks, name, state) {
+    match HookPlan::read(hooks, name, state).map(|plan| plan.for_run(hooks.path(), state)) {
         Ok(HookPlan::State(plan)) if plan.has_templates() => Ok(*plan),
         Ok(HookPlan::State(_) | HookPlan::Events(_)) => Err(Exit::usage(format!(
             "the hook {name} has no `templates`, so it has no files to write"

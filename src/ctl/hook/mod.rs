@@ -11,10 +11,12 @@ pub(super) mod hook_retry;
 pub(super) mod hook_service;
 pub(super) mod hook_status;
 mod hook_write;
+mod key_hooks;
 pub(super) mod render;
 mod template_findings;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::json;
@@ -22,11 +24,12 @@ use serde_json::json;
 use super::terminal::table;
 use super::{Exit, GlobalOptions, args};
 use crate::agent::hook::{
-    Api, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, TEMPLATE_ITEM_KEYS, run_hooks,
+    Api, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, OPT_IN_FILE, TEMPLATE_ITEM_KEYS,
+    run_hooks,
 };
 pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
-pub(crate) use template_findings::check_template_keys;
+pub(crate) use template_findings::{ChangedHooks, check_template_keys};
 
 /// The directory of hooks.
 pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";
@@ -53,7 +56,8 @@ pub(super) fn describe_file() -> String {
          example):\n\n{}\nBy default the command runs for each change, with the environment variables of \
          exec-watch. Such a hook also takes:\n\n{}\nWith templates or once, the hook acts on the current state of the keys \
          instead:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
-         writable by root only.",
+         writable by root only.\n\nIf the directory has a file {OPT_IN_FILE} with a line such as `prefixes: [/hooks/web]`, \
+         each key below those prefixes is a hook too. Whoever may write such a key is root on this host.",
         describe(HOOK_KEYS, HookKind::Any),
         describe(HOOK_KEYS, HookKind::Events),
         describe(HOOK_KEYS, HookKind::State),
@@ -108,6 +112,7 @@ pub(super) fn command() -> Command {
                 .args([
                     directory.clone(),
                     names.clone().help("Hooks to check (default: all)."),
+                    state_option(),
                     args::switch("render", "Fail if the keys cannot be read to render the templates (default: warn)."),
                 ]),
         )
@@ -115,7 +120,7 @@ pub(super) fn command() -> Command {
             Command::new("list")
                 .about("List the hooks with their keys and commands.")
                 .after_help("Example: etcdctl hook list")
-                .arg(directory.clone()),
+                .args([directory.clone(), state_option()]),
         )
         .subcommand(hook_new::command().arg(directory.clone()))
         .subcommand(hook_convert::command())
@@ -186,12 +191,19 @@ fn state_option() -> Arg {
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
         Some(("check", matches)) => {
-            let hooks = open_directory(matches)?;
+            let state = state_directory(matches);
+            let hooks = open_all(matches, &state)?;
+            let errors = if matches.contains_id("name") {
+                Vec::new()
+            } else {
+                key_hooks::check(hooks.path(), &state)
+            };
             hook_check::check(
                 global,
                 &hooks,
                 &names_or_all(&hooks, matches)?,
                 matches.get_flag("render"),
+                errors,
             )
         }
         Some(("accept", matches)) => hook_accept::run(global, matches, &state_directory(matches)),
@@ -201,7 +213,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(("new", matches)) => hook_new::run(global, matches, directory(matches)),
         Some(("retry", matches)) => hook_retry::run(global, matches, &state_directory(matches)),
         Some(("run", matches)) if matches.get_flag("once") => {
-            let hooks = open_directory(matches)?;
+            let hooks = open_all(matches, &state_directory(matches))?;
             hook_check::print_differences(
                 global,
                 &hooks,
@@ -216,7 +228,7 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let state = matches.get_one::<PathBuf>("state-dir");
             let state = state.map_or(Path::new(STATE_DIRECTORY), PathBuf::as_path);
 
-            let hooks = open_directory(matches)?;
+            let hooks = open_all(matches, state)?;
             hook_write::run(
                 global,
                 matches,
@@ -241,6 +253,13 @@ fn open_directory(matches: &ArgMatches) -> Result<HookDirectory, Exit> {
     HookDirectory::open(directory(matches)).map_err(|error| Exit::plain(1, error.to_string()))
 }
 
+/// Returns the hooks of the directory, and those from keys.
+fn open_all(matches: &ArgMatches, state: &Path) -> Result<HookDirectory, Exit> {
+    let mut hooks = open_directory(matches)?;
+    key_hooks::add(&mut hooks, state);
+    Ok(hooks)
+}
+
 /// The names that were given, or none; each must exist.
 fn given_names<'a>(
     hooks: &HookDirectory,
@@ -263,24 +282,46 @@ fn names_or_all(hooks: &HookDirectory, matches: &ArgMatches) -> Result<Vec<Strin
 }
 
 fn list(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    let hooks = open_directory(matches)?;
-    let rows: Vec<[String; 3]> = hooks
-        .names()
-        .iter()
-        .map(|name| match hooks.read(name) {
-            Ok(hook) => [name.clone(), hook.format_keys(), hook.command_line()],
+    let hooks = open_all(matches, &state_directory(matches))?;
+
+    let mut rows = Vec::new();
+    let mut items = Vec::new();
+    for name in hooks.names() {
+        let (key, source, command) = match hooks.read(name) {
+            Ok(hook) => (
+                hook.format_keys(),
+                hook.source.as_ref().map(|source| source.label()),
+                hook.command_line(),
+            ),
             Err(error) => {
-                let error = error.to_string();
-                let first = error.lines().next().unwrap_or_default();
-                [name.clone(), String::from("-"), String::from(first)]
+                let first_line = error.to_string().lines().take(1).collect();
+                (String::from("-"), None, first_line)
             }
-        })
-        .collect();
-    let json = rows
-        .iter()
-        .map(|[name, key, command]| json!({ "name": name, "key": key, "command": command }));
-    let text = table::aligned(["NAME", "KEY", "COMMAND"], &rows);
-    Ok(global.output.print_result(&text, &json.collect())?)
+        };
+
+        let mut item = json!({ "name": name, "key": key, "command": command });
+        if let Some(source) = &source {
+            item["source"] = json!(source);
+        }
+        items.push(item);
+        rows.push([
+            name.clone(),
+            key,
+            source.unwrap_or_else(|| String::from("local")),
+            command,
+        ]);
+    }
+
+    let text = if items.iter().any(|item| item.get("source").is_some()) {
+        table::aligned(["NAME", "KEY", "SOURCE", "COMMAND"], &rows)
+    } else {
+        let rows = Vec::from_iter(
+            rows.into_iter()
+                .map(|[name, key, _, command]| [name, key, command]),
+        );
+        table::aligned(["NAME", "KEY", "COMMAND"], &rows)
+    };
+    Ok(global.output.print_result(&text, &json!(items))?)
 }
 
 fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
@@ -308,7 +349,10 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         .iter()
         .flat_map(|error| error.lines())
         .for_each(|error| print_line(None, error));
-    let Some(loaded) = loaded.filter(|loaded| loaded.values().any(Option::is_some)) else {
+
+    let has_opted_in = all && set.directory.join(OPT_IN_FILE).exists();
+    let Some(loaded) = loaded.filter(|loaded| has_opted_in || loaded.values().any(Option::is_some))
+    else {
         return Err(Exit::usage("no hook to run"));
     };
     let uses_v2 = loaded.values().flatten().any(|hook| hook.api() == Api::V2);
@@ -317,7 +361,10 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            let ended = run_hooks(set, loaded, client, shutdown, print_line).await;
+            // Without a verified endpoint, the client itself refuses to read hooks, and says why.
+            let verified = key_hooks::to_verified_client(global, &client)
+                .unwrap_or_else(|| Arc::clone(&client));
+            let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;
             ended.map(|()| 0).map_err(|error| to_exit(&error))
         },
     )

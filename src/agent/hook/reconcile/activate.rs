@@ -172,23 +172,29 @@ impl Attempt {
 
     /// Runs `verify` once, and returns whether it passes; none without one, or if it takes too long.
     pub(super) async fn probe_service(&self) -> Option<bool> {
-        let mut spec = self.plan.verify.clone()?;
+        // A new version of the hook cannot judge the files of the previous one.
+        let previous = self.plan.find_previous(&self.record);
+        let mut spec = match previous {
+            Some(previous) if !self.record.is_command_pending => previous.verify.clone()?,
+            Some(_) | None => self.plan.verify.clone()?,
+        };
+
         spec.timeout = spec.timeout.min(Some(PROBE_TIMEOUT));
         let outcome = self.execute(Arc::new(spec)).await;
         (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
     }
 
-    /// Returns whether `verify` passes now or, without one, whether the affected services are announced.
+    /// Returns whether `verify` passes now or, without one, whether an affected service is announced.
     pub(super) async fn has_recovered(&self) -> bool {
         if self.plan.verify.is_some() {
             return self.probe_service().await == Some(true);
         }
 
         let announced = list_announced(&self.client).await;
-        self.record
-            .services
-            .iter()
-            .all(|service| announced.contains(service))
+        let services = &self.record.services;
+
+        // One service suffices, because it may be the last instance, and the missing ones may belong to other hooks.
+        services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
     fn plan_turn(&self, terms: &TrialTerms, is_resumed: bool, announcers: &[Item]) -> TurnPlan {

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::apply::{ApplyError, Attempt, Change, in_thread};
 use super::digest::digest;
-use super::output::NewFile;
+use super::output::{NewFile, Rendered};
 use super::plan::FilePlan;
 use super::unchecked::UncheckedFiles;
 use crate::agent::hook::event::state::{Lock, StateError};
@@ -47,6 +47,26 @@ impl Attempt {
             file.end_check(checked).map_err(failed)?;
         }
         Ok(())
+    }
+
+    /// Runs the checks of the templates that have no new file, on copies. A new version of the hook may have other checks.
+    pub(super) async fn check_unchanged(
+        &self,
+        mut files: Vec<Rendered>,
+        change: &Change,
+    ) -> Result<(), ApplyError> {
+        files.retain(|file| {
+            let has_check = self
+                .plan
+                .files
+                .iter()
+                .any(|plan| plan.dest == file.dest && plan.check.is_some());
+            has_check && change.new.iter().all(|new| new.dest != file.dest)
+        });
+
+        let copies: Vec<NewFile> =
+            in_thread(move || files.iter().map(Rendered::write_new).collect()).await?;
+        self.check_each(&copies).await
     }
 
     /// Puts the new files in place and runs the hook's check, unless it has passed or no command is due.

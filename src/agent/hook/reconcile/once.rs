@@ -220,7 +220,7 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
 /// Renders the present keys.
 async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     let Attempt { plan, client, .. } = attempt;
-    let subjects = plan.subjects();
+    let subjects = plan.watched_subjects();
 
     let mut warnings = Warnings::default();
     let parts = read_parts(client, &subjects, 0, &[], &mut warnings).await;
@@ -233,6 +233,12 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     }
 
     let tree = Arc::new(Tree::join(parts));
+    if plan.is_outdated_in(&tree) {
+        return Err(OnceError::blocked(
+            "the hook has changed in the cluster, and only etcd-hooks.service takes the new version",
+        ));
+    }
+
     look_up_host(plan, &tree, client)
         .await
         .map_err(OnceError::blocked)?;

@@ -32,8 +32,14 @@ pub(super) const BALANCER_WARNING: &str = "it follows announced services and has
 #[derive(Clone, Debug)]
 pub(crate) struct StatePlan {
     pub(crate) name: String,
-    /// The first key, which names the rollout and the state.
+    /// The first key, which names the state.
     pub(crate) subject: Subject,
+    /// The key that names the rollout: the first one of this version or of the previous one.
+    pub(super) rollout_subject: Subject,
+    /// For a changed hook from a key, the version that had last passed when this one started.
+    pub(super) previous: Option<Arc<StatePlan>>,
+    /// Whether a change of its key has just delivered it. All hosts then start it at once, so even its first run needs a turn.
+    pub(in crate::agent::hook) is_from_change: bool,
     /// The further keys, sorted.
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
@@ -96,6 +102,9 @@ impl StatePlan {
         Ok(Self {
             name: String::from(name),
             subject: hook.subject(),
+            rollout_subject: hook.subject(),
+            previous: None,
+            is_from_change: false,
             more_keys: hook.more_keys.clone(),
             host: HostVariable::default(),
             order_verdicts: Arc::default(),
@@ -150,6 +159,20 @@ impl StatePlan {
         }
     }
 
+    /// Returns the names in `services` that must exist before a turn, because the hook does not write their units.
+    pub(crate) fn list_expected_services(&self) -> Vec<String> {
+        let writes_unit = |name: &str| {
+            let unit = format!("{}.service", name.trim_end_matches(".service"));
+            self.files.iter().any(|file| file.dest.ends_with(&unit))
+        };
+
+        self.named_services()
+            .iter()
+            .filter(|name| !writes_unit(name))
+            .cloned()
+            .collect()
+    }
+
     /// Returns whether its services are announced only after `verify` has passed.
     pub(super) fn withholds(&self) -> bool {
         self.hook.turn.withdraws && !self.named_services().is_empty()
@@ -168,7 +191,7 @@ impl StatePlan {
     pub(super) fn options(&self) -> Options {
         Options {
             at_once: self.at_once,
-            recursive: self.subject.recursive,
+            recursive: self.rollout_subject.recursive,
         }
     }
 

@@ -15,6 +15,7 @@ use super::sandbox::{self, Job, Rendering};
 use super::tree::Tree;
 use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
+use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::rollout::Gap;
 
 pub(crate) use super::render::PrepareError;
@@ -36,6 +37,8 @@ pub(super) struct Prepared {
     pub(super) gap: Option<Gap>,
     /// The reason why the hook must not act on these keys.
     pub(super) hold: Option<Hold>,
+    /// Whether these keys belong to another version of a hook from a key.
+    pub(super) is_outdated: bool,
     /// The files as they should be.
     pub(super) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The warnings of the templates, which contain no values.
@@ -62,6 +65,15 @@ pub(super) struct SourceCheck {
 impl SourceCheck {
     /// Answers the request `probe`, unless that is `confirmed` already.
     pub(super) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
+        // The text of a hook from a key counts among its values, so its changes are no edits.
+        if plan.hook.source.is_some() {
+            return Self {
+                digest: digest([SOURCE_NAME.as_bytes()]),
+                confirmed: probe,
+                is_outdated: false,
+            };
+        }
+
         let templates = Templates::from_plan(plan);
         let mut texts = vec![format!("{:?}", plan.hook)];
         texts.extend(
@@ -95,19 +107,20 @@ impl Prepared {
         let files = rendering.map(|rendering| to_files(plan, rendering.texts));
 
         let tree_digest = if plan.has_templates() {
-            ""
+            String::new()
         } else {
-            tree.digest()
+            plan.digest_values(tree)
         };
         let digest = match &files {
-            Ok(files) if files.is_empty() => tree_digest.to_owned(),
+            Ok(files) if files.is_empty() => tree_digest.clone(),
             Ok(files) => digest(files.iter().map(|file| file.content.as_bytes())),
             Err(error) => digest([error.to_string().as_bytes()]),
         };
 
         Self {
             index: tree.index,
-            tree: tree_digest.to_owned(),
+            tree: tree_digest,
+            is_outdated: plan.is_outdated_in(tree),
             state: plan.at_once.map(|_| tree.to_state()).unwrap_or_default(),
             is_missing: tree.parts()[0].is_missing(),
             is_partial: tree.is_partial,

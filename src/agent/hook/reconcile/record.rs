@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{RETRY, StatePlan};
 use crate::agent::hook::event::state::{Lock, StateError, replace_file};
+use crate::agent::hook::schema::directory::check_private_file;
+use crate::agent::hook::schema::file::KeySource;
 use crate::agent::rollout::Progress;
 use crate::agent::services::LocalService;
 use crate::fleet::rollout::Phase;
@@ -66,6 +68,9 @@ pub(super) struct RenderRecord {
     /// The digest of the command and the checks when they last ran and passed. Releases before 0.4.0 ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) commands: Option<String>,
+    /// The version that last passed, of a hook from a key. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) hook: Option<KeySource>,
     /// Whether the hook had passed before its key was edited.
     #[serde(skip)]
     pub(super) had_other_key: bool,
@@ -106,6 +111,14 @@ pub(crate) enum RetryError {
 }
 
 impl RenderRecord {
+    /// Reads a state file without its lock. One that is missing, damaged or open to other users counts as empty.
+    pub(super) fn peek(path: &Path) -> Self {
+        if check_private_file(path).is_err() {
+            return Self::default();
+        }
+        serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
+    }
+
     /// Takes the format that the hook needs. Last good files that were not kept up to date are removed.
     pub(super) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
@@ -210,6 +223,11 @@ impl RecordFile {
             return Err(StateError::Later(path.to_owned()));
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
+
+        // A hook from a key stays the same hook when a new version has another first key.
+        if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
+            record.key = key.to_owned();
+        }
         if record.key != key {
             record = RenderRecord {
                 had_other_key: !record.has_never_passed(),

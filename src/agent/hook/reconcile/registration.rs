@@ -12,9 +12,12 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::digest::digest;
+use super::record::RenderRecord;
 use crate::agent::hook::PrintLine;
 use crate::agent::hook::event::state::{Lock, StateError, replace_file};
 use crate::agent::hook::schema::directory::HookDirectory;
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::stored::read_key_hooks;
 use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::rollout::Group;
@@ -71,15 +74,35 @@ impl Note {
     }
 
     /// Returns whether its hook is gone, has no `rollout`, or has another key. A file with errors changes nothing.
-    fn is_obsolete(&self) -> bool {
+    fn is_obsolete(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         if !HookDirectory::has_file(&self.directory, name) {
-            return true;
+            return self.is_obsolete_for_key_hook(state);
         }
+
         let hook = HookDirectory::open(&self.directory).and_then(|hooks| hooks.read(name));
-        hook.is_ok_and(|hook| {
-            hook.at_once.is_none() || to_group(name, &hook.subject()) != self.group
-        })
+        hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
+    }
+
+    /// A changed hook from a key stays in the rollout of its previous version until it has passed.
+    fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
+        let name = &self.group.hook;
+        let Ok(hooks) = read_key_hooks(&self.directory, state) else {
+            return false;
+        };
+        let Some(present) = hooks.get(name) else {
+            return true;
+        };
+
+        let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
+        let passed = passed.and_then(|source| source.parse().ok());
+        let is_inherited =
+            present.is_by_state() && passed.is_some_and(|hook| self.is_rollout_of(&hook));
+        !self.is_rollout_of(present) && !is_inherited
+    }
+
+    fn is_rollout_of(&self, hook: &Hook) -> bool {
+        hook.at_once.is_some() && to_group(&self.group.hook, &hook.subject()) == self.group
     }
 }
 
@@ -121,7 +144,7 @@ pub(in crate::agent::hook) async fn leave_obsolete(
         let path = entry.path();
         let is_note = path.extension().is_some_and(|found| found == EXTENSION);
         let note = is_note.then(|| Note::read(&path)).flatten();
-        let Some(Note { group, .. }) = note.filter(Note::is_obsolete) else {
+        let Some(Note { group, .. }) = note.filter(|note| note.is_obsolete(state)) else {
             continue;
         };
         // A hook that still runs its command keeps its turn.

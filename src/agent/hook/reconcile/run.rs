@@ -35,6 +35,7 @@ use crate::agent::hook::{PrintLine, hold, sleep_until};
 use crate::client::Client;
 use crate::fleet::report::FollowerFacts;
 use crate::fleet::rollout::progress::{HookProgress, KeyScope};
+use crate::tick::aligned_interval;
 
 /// The interval at which files are polled for changes by other programs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,7 +96,7 @@ pub(in crate::agent::hook) async fn run(
         Registration::note(
             &plan.state,
             &plan.directory,
-            to_group(&plan.name, &plan.subject),
+            to_group(&plan.name, &plan.rollout_subject),
         )
     });
     let registration = registration.transpose().map_err(RunError::State)?;
@@ -149,8 +150,11 @@ pub(in crate::agent::hook) async fn run(
 }
 
 /// Describes a hook before it has applied anything.
-fn to_progress(plan: &StatePlan) -> HookProgress {
-    let keys = plan.subjects().into_iter().map(|subject| subject.key);
+pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
+    let keys = plan
+        .watched_subjects()
+        .into_iter()
+        .map(|subject| subject.key);
     HookProgress {
         scope: KeyScope {
             api: plan.subject.api,
@@ -185,7 +189,7 @@ impl Run {
         let mut feed = self.feed.state.clone();
         feed.mark_changed();
         let mut stage = self.stage.clone();
-        let mut clock = tokio::time::interval(POLL_INTERVAL);
+        let mut clock = aligned_interval(POLL_INTERVAL);
         let (mut is_stopping, mut probe) = (false, self.probe.subscribe());
         loop {
             // Without `verify`, a rendering during the command could only be out of date by its end.
@@ -264,7 +268,8 @@ impl Run {
             }
 
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
-            if plan.has_templates() && prepared.hold.is_none() {
+            prepared.is_outdated |= Box::pin(plan.has_missed_version(&renderer.client)).await;
+            if plan.has_templates() && prepared.hold.is_none() && !prepared.is_outdated {
                 let saving = tokio::task::spawn_blocking(move || {
                     if let Err(error) = Origin::save(&plan, &tree) {
                         print(
@@ -308,8 +313,17 @@ impl Run {
                     &self.notify,
                     self.print,
                 );
-                self.show_warnings(&prepared);
                 self.signature.clone_from(&prepared.signature);
+
+                // Leave the keys of another version to that version. A held hook applies none, but still restores lost files.
+                self.notify
+                    .update(name, |status| status.is_outdated = prepared.is_outdated);
+                if prepared.is_outdated && prepared.hold.is_none() {
+                    self.schedule.succeed();
+                    return None;
+                }
+
+                self.show_warnings(&prepared);
                 // The guard repeats what fails, but only a new rendering can end these errors.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
@@ -406,6 +420,7 @@ impl Run {
 
         self.notify.update(&self.plan.name, |status| {
             if let Some(progress) = &mut status.progress
+                && !status.is_outdated
                 && progress.failure.is_none()
                 && progress.applied >= rendered
             {

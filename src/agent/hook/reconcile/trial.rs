@@ -9,8 +9,10 @@ use super::digest::digest;
 use super::drift::is_left_alone;
 use super::good::FileSet;
 use super::output::{Rendered, open_file, replace_all};
+use super::plan::StatePlan;
 use super::prepare::Prepared;
 use super::unchecked::{has_unchecked_files, restore_old_files};
+use super::versions::UntriedSteps;
 use crate::agent::hook::environment::hook_variables;
 
 /// The files on disk, compared with a state.
@@ -49,15 +51,19 @@ impl Attempt {
                 plan.rolls_back
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
+
+            // The previous version is a way back also if it has the same files, or none of these.
+            let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
                 is_current: is_same
+                    && plan.find_untried_steps(&record) == UntriedSteps::None
                     && !record.is_command_pending
                     && (plan.has_templates() || tree == record.tree),
                 is_new: record.index == 0 && dests.all(|dest| dest.symlink_metadata().is_err()),
                 can_remove: good.as_ref().is_some_and(FileSet::is_empty),
-                can_roll_back: good
-                    .is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
+                can_roll_back: has_previous
+                    || good.is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
             })
         });
         comparing.await.unwrap_or_default()
@@ -92,7 +98,16 @@ impl Attempt {
         self.recovery.proven = None;
         self.save_good_files().await?;
 
-        let mut change = self.write_and_check(prepared).await?;
+        let mut change = self.check_version(prepared).await?;
+        let untried = self.plan.find_untried_steps(&self.record);
+        if untried == UntriedSteps::Checks
+            && !change.needs_command()
+            && !self.record.is_command_pending
+        {
+            Box::pin(self.try_checks(change, &state, terms)).await?;
+            return Ok(true);
+        }
+
         let has_run = holding.as_ref() == Some(&tried) && change.new.is_empty();
         if self.plan.rolls_back {
             let mut good = self.load_good_files().await?;
@@ -110,7 +125,7 @@ impl Attempt {
         }
 
         // Check before the withdrawal, so that bad files take no service out.
-        change.is_forced = self.plan.is_guarded();
+        change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
         Box::pin(self.check_together(&mut change)).await?;
 
         // Do not restart a service that has outlived a stop of the hook. The command may have caused that stop, as by a reboot.
@@ -145,6 +160,48 @@ impl Attempt {
             saved => saved?,
         }
         Ok(is_due)
+    }
+
+    /// Writes and checks the new files. A new version of a hook from a key checks the unchanged ones too.
+    async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        if !self.plan.is_untried(&self.record) {
+            return self.write_and_check(prepared).await;
+        }
+
+        let files = prepared.files.clone().unwrap_or_default();
+        let change = self.write_and_check(prepared).await?;
+        Box::pin(self.check_unchanged(files, &change)).await?;
+        Ok(change)
+    }
+
+    /// Runs the hook's check and `verify` with the files that are in place. Withdraws nothing, and runs no command.
+    async fn try_checks(
+        &mut self,
+        mut change: Change,
+        state: &str,
+        terms: &TrialTerms,
+    ) -> Result<(), ApplyError> {
+        if let Some(check) = self.plan.hook_check() {
+            let outcome = self.execute(Arc::new(check)).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::HookCheck(outcome));
+            }
+        }
+
+        if self.plan.verify.is_some() {
+            // Nothing restarts, so only an explicit `healthy-for` calls for a hold.
+            let terms = TrialTerms {
+                hold: self.plan.hook.healthy_for.unwrap_or_default(),
+                ..terms.clone()
+            };
+            let mut activation = self.withdraw(&terms, true).await?;
+            self.activate(&mut activation).await?;
+        }
+        self.log("the files are in place and have passed the new hook's checks; ran no command");
+
+        self.replace(&mut change).await?;
+        let files = self.capture(&change, state).await?;
+        self.pass(change, files).await
     }
 
     async fn pass(&mut self, change: Change, files: Option<FileSet>) -> Result<(), ApplyError> {
@@ -190,7 +247,13 @@ impl Attempt {
         }
 
         if self.plan.at_once.is_some() {
-            files.follow(self.load_good_files().await.unwrap_or_default(), state);
+            // Drop the files of an earlier version of the hook, because its commands are not kept.
+            let previous = if self.plan.is_untried(&self.record) {
+                FileSet::default()
+            } else {
+                self.load_good_files().await.unwrap_or_default()
+            };
+            files.follow(previous, state);
         }
         Ok(Some(files))
     }
@@ -274,6 +337,19 @@ impl Attempt {
 
     /// Restores the last good files, and runs the command and `verify`. Needs no keys. The caller saves the record.
     pub(super) async fn roll_back(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
+        let present = self.use_rollback_plan();
+        let result = self.return_to_good_files(terms).await;
+        self.plan = present;
+        result
+    }
+
+    /// Switches to the commands that belong to the last good files, and returns the plan to switch back to.
+    fn use_rollback_plan(&mut self) -> Arc<StatePlan> {
+        let plan = self.plan.for_rollback(&self.record);
+        std::mem::replace(&mut self.plan, plan)
+    }
+
+    async fn return_to_good_files(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
         if !std::mem::replace(&mut self.record.is_command_pending, true) {
             // A full disk must not keep the good files from being restored.
             let _ = self.save().await;
@@ -307,8 +383,14 @@ impl Attempt {
 
     /// Runs the command and `verify` with the files that are in place.
     pub(super) async fn restart(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
-        let mut activation = self.withdraw(terms, false).await?;
-        self.activate(&mut activation).await
+        let present = self.use_rollback_plan();
+        let result = match self.withdraw(terms, false).await {
+            Ok(mut activation) => self.activate(&mut activation).await,
+            Err(error) => Err(error),
+        };
+
+        self.plan = present;
+        result
     }
 
     /// Updates the variables of the commands, since the members may have changed.

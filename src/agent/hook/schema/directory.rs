@@ -4,6 +4,7 @@
 //! must belong to root and be writable by no other user, and so must all directories above: who can rename one of them
 //! can replace the hooks. A user other than root may have hooks too.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{File, Metadata};
 use std::io;
@@ -14,6 +15,7 @@ use nix::unistd::geteuid;
 
 use super::file::{self, Hook, Problem};
 use crate::agent::hook::PrintLine;
+use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::user_file;
 
 /// The extension of a hook's file.
@@ -29,6 +31,8 @@ const STICKY: u32 = 0o1000;
 pub(crate) struct HookDirectory {
     path: PathBuf,
     names: Vec<String>,
+    /// The hooks among `names` that come from keys.
+    key_hooks: BTreeMap<String, Hook>,
 }
 
 /// An unusable hook file or directory. Displayed as one line per problem: path, line, problem.
@@ -85,7 +89,19 @@ impl HookDirectory {
             cause,
         })?;
         let path = path.to_owned();
-        Ok(Self { path, names })
+        Ok(Self {
+            path,
+            names,
+            key_hooks: BTreeMap::new(),
+        })
+    }
+
+    /// Adds hooks from keys, except those that have the name of a file.
+    pub(crate) fn add_key_hooks(&mut self, mut hooks: BTreeMap<String, Hook>) {
+        hooks.retain(|name, _| !self.names.contains(name));
+        self.names.extend(hooks.keys().cloned());
+        self.names.sort();
+        self.key_hooks.extend(hooks);
     }
 
     /// Returns the sorted names of the hooks in a directory, whoever owns it.
@@ -123,9 +139,9 @@ impl HookDirectory {
         let mut files: Vec<String> = entries
             .filter_map(|entry| {
                 let name = entry.file_name();
-                let name = name
-                    .to_str()
-                    .filter(|name| name.ends_with(EXTENSION) || is_misnamed(name))?;
+                let name = name.to_str().filter(|name| {
+                    name.ends_with(EXTENSION) || *name == SOURCE_NAME || is_misnamed(name)
+                })?;
                 let found = std::fs::metadata(entry.path()).ok()?;
                 let (id, changed) = (found.ino(), (found.ctime(), found.ctime_nsec()));
                 Some(format!("{name} {id} {changed:?} {}", found.len()))
@@ -163,6 +179,10 @@ impl HookDirectory {
     /// The file cannot be read, is not a regular file, is longer than 1 MiB, is not UTF-8, belongs to a user
     /// other than root and the caller, is writable by other users, or has content with [`Problem`]s.
     pub(crate) fn read(&self, name: &str) -> Result<Hook, HookError> {
+        if let Some(hook) = self.key_hooks.get(name) {
+            return Ok(hook.clone());
+        }
+
         let path = self.path.join(format!("{name}{EXTENSION}"));
         let hook = read_text(&path).and_then(|text| file::parse(&text).map_err(Cause::Content));
         hook.map_err(|cause| HookError { path, cause })
@@ -215,6 +235,19 @@ pub(crate) fn read_safe_text(path: &Path) -> Result<String, HookError> {
         path: path.to_owned(),
         cause,
     })
+}
+
+/// Checks that no other user can change or replace a file.
+pub(in crate::agent::hook) fn check_private_file(path: &Path) -> Result<(), HookError> {
+    check_parents(path)?;
+
+    let metadata = std::fs::metadata(path).map_err(Cause::Unreadable);
+    metadata
+        .and_then(|found| check_owner_and_mode(&found))
+        .map_err(|cause| HookError {
+            path: path.to_owned(),
+            cause,
+        })
 }
 
 fn read_names(path: &Path) -> Result<Vec<String>, Cause> {

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::field::{self, Expected, OnFailure, Reader};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{HOOK_KEYS, names};
@@ -58,6 +60,18 @@ pub struct Hook {
     pub(crate) warnings: Vec<&'static str>,
     pub(crate) turn: TurnSettings,
     pub(crate) files: FileSettings,
+    /// None for a local hook.
+    pub(crate) source: Option<KeySource>,
+    /// Whether it runs without following `source`, because the host may no longer read that key.
+    pub(crate) is_detached: bool,
+}
+
+/// The key that holds a hook's file, and the text of that file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeySource {
+    pub(crate) api: Api,
+    pub(crate) key: String,
+    pub(crate) text: String,
 }
 
 /// The cluster knows a hook's file by the digest of this text. Settings that were added after 0.3.0 appear only if they are
@@ -89,6 +103,8 @@ impl fmt::Debug for Hook {
             warnings,
             turn,
             files,
+            source: _,
+            is_detached: _,
         } = self;
 
         let mut text = f.debug_struct("Hook");
@@ -262,6 +278,11 @@ impl fmt::Display for Problem {
 /// All problems, in the order of their lines: the text is empty, not YAML, or not a mapping; a key is not
 /// part of the schema; a required key is missing; a value is of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
+    from_node(&read_mapping(text)?)
+}
+
+/// Parses a text that must be one YAML mapping.
+pub(super) fn read_mapping(text: &str) -> Result<Node, Vec<Problem>> {
     let whole = |line, kind| Err(vec![Problem { line, kind }]);
     let text = text.trim_start_matches(BOM);
     let node = match read_first(text) {
@@ -287,7 +308,7 @@ pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
         let message = format!("duplicate entry with key {:?}", field::name_of(key));
         return whole(Some(key.position.line), ProblemKind::Yaml(message));
     }
-    from_node(&node)
+    Ok(node)
 }
 
 /// Returns the parser's message, followed by a common cause that it does not name, such as a tab.
@@ -303,12 +324,17 @@ fn describe_syntax_error(text: &str, error: Unreadable) -> String {
 
 /// Checks the mapping of a hook, from a hook file or a cloud-config.
 pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
+    from_node_in(mapping, Api::default())
+}
+
+/// Checks the mapping of a hook, with another default for `api`.
+pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec<Problem>> {
     let mut fields = Fields {
         mapping,
         problems: Vec::new(),
     };
     fields.check_names();
-    let hook = fields.read();
+    let hook = fields.read(default_api);
     if fields.problems.is_empty() {
         return Ok(hook);
     }
@@ -349,7 +375,7 @@ struct Fields<'a> {
 }
 
 impl Fields<'_> {
-    fn read(&mut self) -> Hook {
+    fn read(&mut self, default_api: Api) -> Hook {
         let mut templates = self.optional("templates", template::templates);
         let once = self.optional("once", field::boolean).unwrap_or(false);
         let is_by_state = once || self.mapping.get("templates").is_some();
@@ -359,7 +385,7 @@ impl Fields<'_> {
         } else {
             self.required("command", field::command)
         };
-        let api = self.optional("api", field::api).unwrap_or_default();
+        let api = self.optional("api", field::api).unwrap_or(default_api);
         let recursive = self.switch("recursive", is_by_state);
         let key: Reader<String> = match api {
             Api::V2 => field::key,
@@ -427,6 +453,8 @@ impl Fields<'_> {
             warnings: find_warnings(self.mapping),
             turn: self.read_turn(),
             files: self.read_file_settings(&subjects),
+            source: None,
+            is_detached: false,
         }
     }
 

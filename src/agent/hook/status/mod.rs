@@ -2,13 +2,17 @@
 //! files. Pure, except for [`read_all`].
 
 mod report;
+mod source;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 pub(crate) use self::report::to_items;
-use super::schema::directory::HookDirectory;
+pub(crate) use self::source::list_source_problems;
+use crate::fleet::hook_keys::HookSource;
 use crate::fleet::report::inputs::TemplateInputs;
 use crate::fleet::report::{
     FollowerFacts, NOT_RUNNING, Notices, StepFailure, UP_TO_DATE, is_control,
@@ -38,6 +42,18 @@ pub(crate) struct HookStatus {
     /// The directory of its file. Releases before 0.4.0 did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) directory: Option<PathBuf>,
+    /// The label of the key that holds its file; none for a local hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<String>,
+    /// Whether that key has another value by now, so that it applies nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_outdated: bool,
+    /// The reason why no other value of that key replaces it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_obstacle: Option<String>,
+    /// The state of `hooks-from`, in the entry of that name, which is not a hook.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hooks_from: Option<HookSource>,
     /// The labels of the keys that hold its templates.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
@@ -121,6 +137,9 @@ pub(crate) struct Hold {
     /// The number of keys that were looked for, and of those that are missing; 0 if the keys were not recorded.
     pub(super) expected: usize,
     pub(super) missing: usize,
+    /// Whether the missing keys are hooks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_of_hooks: bool,
     /// One of the missing keys, for the log: all users can read the status.
     #[serde(skip)]
     pub(super) example: Option<String>,
@@ -147,7 +166,7 @@ pub(crate) enum Condition {
     NotRunning,
     /// It cannot reach or read its keys, or has not yet.
     Waiting,
-    /// It changes nothing, because a new cluster lacks its keys.
+    /// It changes nothing, because a new cluster lacks its keys, or the key of its file is unusable.
     Held,
     /// Its last attempt failed.
     Failing,
@@ -193,6 +212,8 @@ impl HookStatus {
             Self { process: None, .. } => Condition::NotRunning,
             Self { stopped: true, .. } => Condition::Stopped,
             Self { held: Some(_), .. } => Condition::Held,
+            _ if self.is_suspended() => Condition::Held,
+            _ if self.is_failing_source() => Condition::Failing,
             Self {
                 failing: Some(_), ..
             } => Condition::Failing,
@@ -251,7 +272,7 @@ impl HookStatus {
 
     /// Returns whether the file of the hook with this name was removed while the hook was not running.
     pub(super) fn is_removed(&self, name: &str) -> bool {
-        let is_gone = |directory: &Path| !HookDirectory::has_file(directory, name);
+        let is_gone = |directory: &Path| !self.is_configured(directory, name);
         self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
     }
 
@@ -316,6 +337,7 @@ impl HookStatus {
     pub(crate) fn detail(&self, now: u64) -> String {
         let mut parts = Vec::from_iter(self.cut_off_by.clone());
         parts.extend(self.held.as_ref().map(Hold::describe));
+        parts.extend(self.describe_source());
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
@@ -349,6 +371,12 @@ impl Hold {
             missing,
             ..
         } = self;
+        if self.is_of_hooks {
+            return format!(
+                "the new cluster {cluster} lacks hooks of this host; apply them again, or run etcdctl hook accept to remove them"
+            );
+        }
+
         let keys = if missing == expected {
             String::from("the keys")
         } else {
@@ -399,6 +427,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         for (index, (name, hook)) in such.iter().take(NAMED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             let cause = hook.held.as_ref().map(Hold::describe);
+            let cause = cause.or_else(|| hook.describe_source());
             let cause = cause.or_else(|| hook.failing.as_ref().map(Failing::to_string));
             let cause = cause.or_else(|| hook.describe_delay());
             // Writing to a string cannot fail.
@@ -494,94 +523,4 @@ pub(super) fn started_at(process: u32) -> Option<u64> {
 pub(crate) fn now() -> u64 {
     let since = std::time::UNIX_EPOCH.elapsed();
     since.map_or(0, |since| since.as_secs())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn hook(change: impl FnOnce(&mut HookStatus)) -> HookStatus {
-        let mut hook = HookStatus {
-            index: Some(7),
-            process: Some((1, 1)),
-            ..HookStatus::default()
-        };
-        change(&mut hook);
-        hook
-    }
-
-    #[test]
-    fn the_summary_counts_and_names() {
-        let proxy = hook(|hook| (0..3).for_each(|_| hook.fail(String::from("exit 1"), 90)));
-        let motd = hook(|hook| hook.fail(String::from("exit 2"), 90));
-        let slow = hook(|hook| hook.running_since = Some(60));
-        let mut hooks = Statuses::from([
-            (String::from("proxy"), proxy.clone()),
-            (String::from("motd"), motd),
-            (String::from("slow"), slow),
-        ]);
-        assert_eq!(
-            summarize(&hooks, 100),
-            "2 failing (motd: exit 2, 1 try; proxy: exit 1, 3 tries), 1 running 40 s"
-        );
-        hooks.clear();
-        hooks.insert(String::from("a"), hook(|hook| hook.succeed(1)));
-        hooks.insert(String::from("b"), hook(|hook| hook.index = None));
-        hooks.insert(String::from("c"), hook(|hook| hook.process = None));
-        hooks.insert(String::from("d"), hook(|hook| hook.is_cut_off = true));
-        assert_eq!(
-            summarize(&hooks, 9),
-            "2 waiting for the cluster, 1 not running, 1 up to date"
-        );
-        let stopped = HookStatus {
-            stopped: true,
-            ..proxy
-        };
-        let hooks = Statuses::from([(String::from("x"), stopped)]);
-        assert_eq!(summarize(&hooks, 9), "1 stopped (x: exit 1, 3 tries)");
-    }
-
-    #[test]
-    fn a_start_ends_with_an_error_or_after_ten_seconds() {
-        let mut status = hook(|hook| (hook.index, hook.started_at) = (None, Some(100)));
-        let seen = [99, 100, 109, 110].map(|now| status.is_starting(now));
-        assert_eq!(seen, [false, true, true, false]);
-        status.block("connection refused");
-        assert!(!status.is_starting(100));
-    }
-
-    #[test]
-    fn a_follower_is_failing_after_ten_seconds_without_its_keys() {
-        let mut status = hook(|hook| hook.follower = Some(FollowerFacts::default()));
-        status.cut_off_since = Some(100);
-
-        let is_failing = |now| status.to_follower(now).expect("a follower").is_failing;
-        assert_eq!([109, 110].map(is_failing), [false, true]);
-    }
-
-    #[test]
-    fn a_success_ends_a_failure() {
-        let mut status = hook(|hook| hook.fail(String::from("exit 1"), 90));
-        assert_eq!(status.condition(), Condition::Failing);
-        status.succeed(95);
-        assert_eq!(status.condition(), Condition::UpToDate);
-        assert_eq!((status.successes, status.failures), (1, 1));
-    }
-
-    #[test]
-    fn status_files_of_ended_processes_are_not_running() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let id = std::process::id();
-        let started = started_at(id).expect("this process");
-        for (name, process) in [("here", (id, started)), ("ended", (id, started + 1))] {
-            let status = hook(|hook| hook.process = Some(process));
-            let text = serde_json::to_string(&status).expect("JSON");
-            std::fs::write(directory.path().join(format!("{name}.status")), text).expect("written");
-        }
-        std::fs::write(directory.path().join("damaged.status"), "{").expect("written");
-        let hooks = read_all(directory.path()).expect("read");
-        assert_eq!(hooks["here"].condition(), Condition::UpToDate);
-        assert_eq!(hooks["ended"].condition(), Condition::NotRunning);
-        assert_eq!(hooks.len(), 2);
-    }
 }

@@ -24,8 +24,9 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
             Item::new(name, condition.name(), condition.level().max(least))
         };
 
-        Item {
+        let item = Item {
             index: hook.index,
+            source: hook.source.clone(),
             follower: hook.to_follower(now()),
             progress: hook.to_progress(name, now()),
             failure: hook.failure.clone(),
@@ -33,6 +34,10 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
             source_keys: hook.source_keys.clone(),
             inputs: hook.inputs.clone(),
             ..item.with_key(&hook.key).with_detail(hook.detail(now()))
+        };
+        match &hook.hooks_from {
+            Some(source) if !hook.is_removed(name) => hook.to_source_item(source.clone(), item),
+            Some(_) | None => item,
         }
     };
 
@@ -69,7 +74,9 @@ impl HookStatus {
         let mut progress = self.progress.clone()?;
         let condition = self.condition();
 
-        if matches!(
+        if self.is_suspended() {
+            progress.inability = self.describe_source();
+        } else if matches!(
             condition,
             Condition::NotRunning | Condition::Held | Condition::Stopped
         ) {

@@ -262,6 +262,31 @@ impl Machine {
         }
     }
 
+    /// Gives up the present change, because the hook is removed or replaced. One that has touched the files is rolled back.
+    pub(crate) fn abandon(&mut self) {
+        self.cancel();
+
+        if let Progress::Changing(attempt) = &self.progress
+            && attempt.can_roll_back
+        {
+            self.fail(
+                attempt.clone(),
+                String::from("interrupted, and then the hook was removed or replaced"),
+            );
+        }
+    }
+
+    /// Returns whether a change has neither passed nor had its first rollback.
+    pub(crate) fn owes_rollback(&self) -> bool {
+        match &self.progress {
+            Progress::Changing(attempt) => attempt.can_roll_back && self.before.is_none(),
+            Progress::Failed { attempt, .. } => {
+                attempt.can_roll_back && self.rolling_back.failures == 0
+            }
+            Progress::Settled | Progress::Undone { .. } => false,
+        }
+    }
+
     /// Returns the delay that follows if the present change fails.
     pub(crate) fn retry_delay(&self) -> Duration {
         self.applying.next_delay()

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::agent::hook::{Api, CheckoutError, CheckoutHook, Hook, HookDirectory, is_name};
+use crate::agent::hook::{Api, CheckoutError, CheckoutHook, Hook, HookDirectory};
 use crate::ctl::Exit;
 use crate::ctl::hook::hook_service::print_line;
 use crate::ctl::terminal::diff::to_safe_line;
+use crate::fleet::hook_keys::to_hook_name;
 use crate::keys_file::{KeysFile, list_parents};
 
 /// Hooks by name, valid or not.
@@ -124,23 +125,21 @@ impl SiteKeys {
             let directory = format!("{}/", prefix.trim_end_matches('/'));
             let count_before = hooks.len();
 
-            for ((_, key), value) in &self.0 {
-                let Some(name) = key.strip_prefix(&directory) else {
+            for ((api, key), value) in &self.0 {
+                if !key.starts_with(&directory) {
                     continue;
-                };
-
-                let name = name.strip_suffix(".yaml").unwrap_or(name);
-                if !is_name(name) {
-                    return Err(Exit::usage(format!(
-                        "{key} is not a hook: each key directly below {prefix} must hold a whole hook file, as in `web: !file web.yaml`"
-                    )));
                 }
+
+                let name = to_hook_name(key);
                 if hooks.contains_key(name) {
                     return Err(Exit::usage(format!(
                         "{key} is a second hook with the name {name}; rename one of them"
                     )));
                 }
-                hooks.insert(name.to_owned(), CheckoutHook::from_key(key, &value.bytes));
+                hooks.insert(
+                    name.to_owned(),
+                    CheckoutHook::from_key(*api, key, &value.bytes),
+                );
             }
 
             if hooks.len() == count_before {

@@ -27,7 +27,8 @@ pub(super) struct EditedVerify {
 impl EditedVerify {
     /// Returns the edit that a starting hook has to try, if there is one.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        if !plan.is_guarded() {
+        // A hook from a key tries its `verify` in a turn.
+        if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
         }

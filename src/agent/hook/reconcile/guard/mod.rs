@@ -3,6 +3,7 @@
 mod cause;
 mod drift;
 mod edited_verify;
+mod idle;
 mod progress;
 mod repair;
 mod show;
@@ -23,6 +24,7 @@ use super::drift::DriftDetector;
 use super::feed::FeedState;
 use super::output::Signature;
 use super::prepare::Prepared;
+use super::record::RenderRecord;
 use super::registration::Registration;
 use super::trial::Comparison;
 use crate::agent::hook::notify::Notify;
@@ -138,6 +140,9 @@ impl Guard {
             if feed.borrow_and_update().outage.is_some() || self.is_held {
                 self.machine.undo_interrupted();
             }
+            if *stage.borrow_and_update() == Stage::Retiring {
+                self.machine.abandon();
+            }
             Box::pin(self.repair()).await;
             Box::pin(self.note_drift()).await;
             self.attempt.release_unless_pending();
@@ -178,7 +183,7 @@ impl Guard {
                 self.show(matches!(action, Action::Send(_) | Action::Wait(_)));
             }
             // A hook that ends still saves and reports what has happened.
-            let is_ending = self.code.is_some() || *stage.borrow() >= Stage::Stopping;
+            let is_ending = self.is_ending(&action);
             match action {
                 Action::Save(progress) => self.save(progress).await,
                 Action::Send(request)
@@ -189,15 +194,11 @@ impl Guard {
                 Action::Apply if !is_ending => Box::pin(self.apply()).await,
                 Action::RollBack if !is_ending => Box::pin(self.roll_back()).await,
                 Action::Wait(until) if !is_ending => tokio::select! {
-                    () = sleep_until(until) => {}
                     () = sleep_until(verify_due) => {}
-                    news = self.watch_turn() => match news {
-                        Some(news) => self.machine.hear(news, Instant::now()),
-                        None => self.machine.repeat(Instant::now()),
-                    },
+                    () = self.wait_for_news(until) => {}
                     Ok(()) = targets.changed() => targets.mark_changed(),
                     Ok(()) = feed.changed(), if self.prepared.is_none() => {}
-                    _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => {}
+                    Ok(()) = stage.changed() => {}
                 },
                 Action::Send(_) | Action::Apply | Action::RollBack | Action::Wait(_) => {
                     self.attempt.abandon_lease();
@@ -205,6 +206,28 @@ impl Guard {
                 }
             }
         }
+    }
+
+    /// Returns whether the hook ends instead of beginning this action.
+    fn is_ending(&self, action: &Action) -> bool {
+        let stage = *self.attempt.stage.borrow();
+        if self.code.is_some() || stage >= Stage::Stopping {
+            return true;
+        }
+        if stage == Stage::Retiring {
+            return !self.machine.owes_rollback();
+        }
+
+        let is_idle =
+            matches!(action, Action::Wait(_)) && self.machine.status() == Status::UpToDate;
+        let is_saved =
+            || RenderRecord::peek(&self.attempt.plan.state).hook == self.attempt.record.hook;
+        is_idle
+            && self
+                .attempt
+                .plan
+                .has_finished_transition(&self.attempt.record)
+            && is_saved()
     }
 
     /// Takes a new rendering.

@@ -30,10 +30,11 @@ impl Guard {
             inability = Some(failure.reason);
         }
 
+        let is_local = self.attempt.plan.hook.source.is_none();
         let is_up_to_date = self.machine.status() == Status::UpToDate;
         self.update_progress(|progress| {
             progress.attempt = None;
-            progress.is_edited = is_edited || has_untried_commands;
+            progress.is_edited = is_local && (is_edited || has_untried_commands);
             progress.inability = inability;
             if progress.applied == 0 {
                 progress.applied = self.find_saved_index().unwrap_or(0);

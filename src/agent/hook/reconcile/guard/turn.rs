@@ -235,6 +235,7 @@ impl Guard {
             if passes == Some(true) || self.has_announced_service().await {
                 self.turn.liveness = ServiceLiveness::Live;
             } else if attempt.record.had_other_key
+                || attempt.plan.is_from_change
                 || passes.is_none() && attempt.plan.verify.is_some()
             {
                 self.turn.liveness = ServiceLiveness::Unknown;

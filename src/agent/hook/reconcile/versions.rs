@@ -1,0 +1,199 @@
+//! The versions of a hook from a key: the one that runs, the one in the store, and the one that last passed on this host.
+//!
+//! The hook reads its own key together with its other keys, and acts only while that key has its own text. Until it has passed,
+//! it keeps the rollout of the previous version, whose commands also serve for a rollback.
+
+use std::sync::Arc;
+
+use super::plan::StatePlan;
+use super::record::RenderRecord;
+use super::state::read_part;
+use super::tree::{Tree, clean};
+use crate::agent::hook::coverage::Coverage;
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::template::Template;
+use crate::agent::hook::subject::Subject;
+use crate::agent::hook::v3::Warnings;
+use crate::client::Client;
+
+/// The steps that a new version needs although it changes no file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum UntriedSteps {
+    None,
+    /// The checks and `verify`, which leave the service alone.
+    Checks,
+    /// The command too.
+    Command,
+}
+
+impl StatePlan {
+    /// Returns its subjects, followed by that of its own key unless they include it.
+    pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
+        let mut subjects = self.subjects();
+
+        if let Some(source) = &self.hook.source
+            && !self.hook.is_detached
+            && !subjects.iter().any(|subject| subject.has_key(&source.key))
+        {
+            subjects.push(Subject {
+                key: source.key.clone(),
+                ..self.subject
+            });
+        }
+        subjects
+    }
+
+    /// Returns whether these keys belong to another version of the hook.
+    pub(super) fn is_outdated_in(&self, tree: &Tree) -> bool {
+        !self.hook.is_detached && self.differs_from_key(tree)
+    }
+
+    /// Returns whether a detached hook may read its key again, and finds another version there.
+    pub(super) async fn has_missed_version(&self, client: &Client) -> bool {
+        let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
+            return false;
+        };
+
+        let subject = Subject {
+            api: source.api,
+            key: source.key.clone(),
+            recursive: false,
+        };
+        let tree = read_part(client, &subject, 0, None, &mut Warnings::default()).await;
+        tree.is_ok_and(|tree| tree.coverage == Coverage::Whole && self.differs_from_key(&tree))
+    }
+
+    fn differs_from_key(&self, tree: &Tree) -> bool {
+        self.hook.source.as_ref().is_some_and(|source| {
+            let value = tree.find(&clean(&source.key)).and_then(|node| node.bytes());
+            value != Some(source.text.as_bytes())
+        })
+    }
+
+    /// Returns the digest of the keys without the hook's own key, whose changes need not run the command.
+    pub(super) fn digest_values(&self, tree: &Tree) -> String {
+        let count = self.subjects().len();
+        if tree.parts().len() <= count {
+            return tree.digest().to_owned();
+        }
+        Tree::join(tree.parts()[..count].to_vec())
+            .digest()
+            .to_owned()
+    }
+
+    /// Returns the version that last passed on this host, if that is another one.
+    pub(in crate::agent::hook) fn read_previous_version(&self) -> Option<Hook> {
+        let present = self.hook.source.as_ref()?;
+        let passed = RenderRecord::peek(&self.state).hook?;
+
+        if passed == *present || passed.api != present.api {
+            return None;
+        }
+        passed.parse().ok()
+    }
+
+    /// Adds the safeguards of the previous version, so that a change cannot escape them by removing them.
+    pub(in crate::agent::hook) fn succeed(&mut self, previous: Self) {
+        if let Some(limit) = previous.at_once {
+            self.at_once = Some(self.at_once.map_or(limit, |own| own.min(limit)));
+            self.rollout_subject = previous.subject.clone();
+        }
+
+        self.rolls_back |= previous.rolls_back;
+        self.previous = Some(Arc::new(previous));
+    }
+
+    /// Returns whether it has passed with safeguards of the previous version, and so must start again without them.
+    pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
+        let has_inherited = self.at_once != self.hook.at_once
+            || self.rolls_back != self.hook.rolls_back
+            || self.rollout_subject != self.subject;
+        has_inherited && !self.is_untried(record)
+    }
+
+    /// Returns whether it is from a key, and this version has yet to pass on this host.
+    pub(super) fn is_untried(&self, record: &RenderRecord) -> bool {
+        self.hook.source.is_some() && self.hook.source != record.hook
+    }
+
+    /// Returns the plan of the version that last passed, until this one has.
+    pub(super) fn find_previous(&self, record: &RenderRecord) -> Option<&Self> {
+        if self.is_untried(record) {
+            self.previous.as_deref()
+        } else {
+            None
+        }
+    }
+
+    /// Returns the plan for a return to the last good files: these paths, with the commands that have passed with those files.
+    pub(super) fn for_rollback(self: &Arc<Self>, record: &RenderRecord) -> Arc<Self> {
+        let Some(previous) = self.find_previous(record) else {
+            return Arc::clone(self);
+        };
+
+        Arc::new(Self {
+            spec: Arc::clone(&previous.spec),
+            verify: previous.verify.clone(),
+            hook: Arc::clone(&previous.hook),
+            previous: None,
+            ..Self::clone(self)
+        })
+    }
+
+    /// Returns the steps that this version must run even if its files are in place.
+    pub(super) fn find_untried_steps(&self, record: &RenderRecord) -> UntriedSteps {
+        if !self.is_untried(record) {
+            return UntriedSteps::None;
+        }
+
+        match record.hook.as_ref().map(|passed| passed.parse()) {
+            Some(Ok(passed)) => compare(&passed, &self.hook),
+            Some(Err(_)) => UntriedSteps::Command,
+            // The first version adopts a running service without a restart.
+            None if has_checks(&self.hook) => UntriedSteps::Checks,
+            None => UntriedSteps::None,
+        }
+    }
+}
+
+fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
+    let find_old = |template: &Template| {
+        old.templates
+            .iter()
+            .find(|earlier| earlier.dest == template.dest)
+    };
+
+    // Only a restart shows whether the service can still read its files.
+    let has_other_access = new.templates.iter().any(|template| {
+        find_old(template)
+            .is_some_and(|earlier| earlier.mode != template.mode || earlier.owner != template.owner)
+    });
+    let has_other_variables = old.environment.len() != new.environment.len()
+        || new
+            .environment
+            .iter()
+            .any(|variable| !old.environment.contains(variable));
+    if old.words != new.words || old.user != new.user || has_other_variables || has_other_access {
+        return UntriedSteps::Command;
+    }
+
+    let has_other_file_check = new.templates.iter().any(|template| {
+        template.check.as_ref() != find_old(template).and_then(|earlier| earlier.check.as_ref())
+    });
+    let has_other_checks =
+        old.verify != new.verify || old.files.check != new.files.check || has_other_file_check;
+    if has_other_checks && has_checks(new) {
+        UntriedSteps::Checks
+    } else {
+        UntriedSteps::None
+    }
+}
+
+fn has_checks(hook: &Hook) -> bool {
+    hook.verify.is_some()
+        || hook.files.check.is_some()
+        || hook
+            .templates
+            .iter()
+            .any(|template| template.check.is_some())
+}

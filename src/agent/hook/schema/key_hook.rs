@@ -1,0 +1,85 @@
+//! A hook whose file is the value of a key. Pure.
+
+use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
+use crate::agent::hook::reconcile::quote::is_name;
+use crate::api::Api;
+use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
+use crate::yaml::node::Node;
+
+/// The largest length of a name, which becomes part of file names and of the cluster's records.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Parses the value of a key. An error has the line, and quotes no value.
+pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, String> {
+    let name = to_hook_name(key);
+    if name == SOURCE_NAME {
+        return Err(format!(
+            "the name {SOURCE_NAME} is reserved; rename the key"
+        ));
+    }
+    if !is_name(name) || name.len() > NAME_BYTES_MAX {
+        return Err(format!(
+            "the name of a hook has at most {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`, and begins with a letter or a digit"
+        ));
+    }
+
+    let text = str::from_utf8(value).map_err(|_| String::from("the value is not UTF-8"))?;
+    let mapping = read_mapping(text).map_err(|problems| describe_problems(&problems))?;
+    let mut hook = from_node_in(&mapping, api).map_err(|problems| describe_problems(&problems))?;
+
+    // A change has one keyspace, so only keys of that keyspace can change together with the hook.
+    if let Some(node) = mapping.get("api")
+        && hook.api != api
+    {
+        return Err(format!(
+            "line {}: `api`: expected {}, the keyspace in which the hook is stored",
+            node.position.line,
+            api.name()
+        ));
+    }
+
+    // CI renders pull requests, so a keys file must not reach CI's own files.
+    let mut templates = mapping
+        .get("templates")
+        .into_iter()
+        .flat_map(Node::children);
+    if let Some(node) = templates.find_map(|template| template.get("source")) {
+        return Err(format!(
+            "line {}: a hook in a key cannot read a local file; replace `source` by `source-key` or `inline`",
+            node.position.line
+        ));
+    }
+
+    hook.files.is_strict |= mapping.get("strict").is_none();
+    hook.source = Some(KeySource {
+        api,
+        key: key.to_owned(),
+        text: text.to_owned(),
+    });
+    Ok(hook)
+}
+
+impl KeySource {
+    /// Parses its text.
+    pub(crate) fn parse(&self) -> Result<Hook, String> {
+        parse_key_hook(self.api, &self.key, self.text.as_bytes())
+    }
+
+    /// Returns its key as messages and tables show it.
+    pub(crate) fn label(&self) -> String {
+        self.api.label(&self.key)
+    }
+}
+
+/// Describes problems on one line. The refused values are left out, because the cluster logs the text.
+pub(super) fn describe_problems(problems: &[Problem]) -> String {
+    let texts = problems.iter().map(|problem| {
+        let line = problem.line.unwrap_or(1);
+        if let ProblemKind::Value { key, expected, .. } = &problem.kind {
+            format!("line {line}: `{key}`: expected {expected}")
+        } else {
+            format!("line {line}: {problem}")
+        }
+    });
+    Vec::from_iter(texts).join("; ")
+}

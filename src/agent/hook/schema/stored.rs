@@ -1,0 +1,110 @@
+//! The hooks that a host has last accepted from keys: `hooks-from.json` in the state directory.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::directory::check_private_file;
+use super::file::{Hook, KeySource};
+use super::opt_in::{is_below, read_opt_in};
+use crate::fleet::hook_keys::HookPrefixes;
+use crate::host::atomic_file;
+
+/// The number of the format.
+const FORMAT: u32 = 1;
+
+const FILE: &str = "hooks-from.json";
+
+/// Accepted hooks by name.
+pub(in crate::agent::hook) type StoredHooks = BTreeMap<String, StoredHook>;
+
+/// A valid hook of a proven author.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::agent::hook) struct StoredHook {
+    #[serde(flatten)]
+    pub(in crate::agent::hook) source: KeySource,
+    /// The id of the cluster in which it was last found.
+    pub(in crate::agent::hook) cluster: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct StoredFile {
+    format: u32,
+    hooks: StoredHooks,
+}
+
+impl StoredHook {
+    /// Returns whether a host with these prefixes takes it.
+    pub(in crate::agent::hook) fn is_among(&self, prefixes: &HookPrefixes) -> bool {
+        let covers = |prefix: &String| is_below(&self.source.key, prefix);
+        self.source.api == prefixes.api && prefixes.prefixes.iter().any(covers)
+    }
+}
+
+/// Returns the hooks that a host with this directory of hooks and this state directory takes from keys.
+pub(crate) fn read_key_hooks(
+    directory: &Path,
+    state: &Path,
+) -> Result<BTreeMap<String, Hook>, String> {
+    let Some(prefixes) = read_opt_in(directory)? else {
+        return Ok(BTreeMap::new());
+    };
+
+    let mut hooks = BTreeMap::new();
+    for (name, stored) in load(state)? {
+        if stored.is_among(&prefixes) {
+            let hook = stored.source.parse();
+            hooks.insert(
+                name,
+                hook.map_err(|error| format!("{}: error: {error}", stored.source.label()))?,
+            );
+        }
+    }
+    Ok(hooks)
+}
+
+/// Reads the file, which must be as well protected as a hook's file.
+pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, String> {
+    let path = to_path(state);
+    let bytes = match std::fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(StoredHooks::new()),
+        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+    };
+    check_private_file(&path).map_err(|error| error.to_string())?;
+
+    match serde_json::from_slice(&bytes) {
+        Ok(StoredFile {
+            format: FORMAT,
+            hooks,
+        }) => Ok(hooks),
+        Ok(_) | Err(_) => Err(format!(
+            "{} is damaged or of a later release; the hook service replaces it when it reaches the cluster",
+            path.display()
+        )),
+    }
+}
+
+/// Replaces the file durably.
+pub(in crate::agent::hook) fn save(state: &Path, hooks: &StoredHooks) -> io::Result<()> {
+    if hooks.is_empty() {
+        return atomic_file::remove_if_exists(&to_path(state));
+    }
+
+    let file = StoredFile {
+        format: FORMAT,
+        hooks: hooks.clone(),
+    };
+    atomic_file::write(
+        &to_path(state),
+        &serde_json::to_vec(&file)?,
+        atomic_file::PRIVATE,
+    )
+    .map(drop)
+}
+
+pub(in crate::agent::hook) fn to_path(state: &Path) -> PathBuf {
+    state.join(FILE)
+}

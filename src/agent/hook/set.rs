@@ -1,0 +1,106 @@
+//! The hook files that a process runs, and when to read them again.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::time::Interval;
+
+use super::plan::{HookPlan, PlanError};
+use super::schema::directory::HookDirectory;
+use super::schema::file::Hook;
+use super::subject::Api;
+use crate::tick::aligned_interval;
+
+/// The interval at which hook files are polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The hooks that a process runs.
+pub(crate) struct HookSet {
+    /// The directory of their files.
+    pub(crate) directory: PathBuf,
+    /// Their names; none for all files of the directory.
+    pub(crate) names: Option<Vec<String>>,
+    /// The directory of their state and status files.
+    pub(crate) state: PathBuf,
+}
+
+/// A hook that is ready to run.
+pub(crate) struct LoadedHook {
+    pub(super) hook: Hook,
+    pub(super) plan: HookPlan,
+}
+
+impl LoadedHook {
+    /// Returns the API of its keys.
+    pub(crate) fn api(&self) -> Api {
+        self.hook.api
+    }
+}
+
+/// Hooks by name; `None` for one whose file was refused.
+pub(crate) type LoadedHooks = BTreeMap<String, Option<LoadedHook>>;
+
+impl HookSet {
+    /// Read the files of the hooks, and report each error to `refuse`. None if the directory cannot be used.
+    pub(crate) fn load(&self, mut refuse: impl FnMut(PlanError)) -> Option<LoadedHooks> {
+        let hooks = HookDirectory::open(&self.directory);
+        let hooks = hooks.map_err(|error| refuse(PlanError::File(error))).ok()?;
+        let names = self.names.as_deref().unwrap_or(hooks.names());
+        let mut loaded = LoadedHooks::new();
+        for name in names {
+            let hook = hooks.read(name).map_err(PlanError::File).and_then(|hook| {
+                let plan = HookPlan::new(name, &hook, &self.directory, &self.state)?;
+                Ok(LoadedHook { hook, plan })
+            });
+            loaded.insert(name.clone(), hook.map_err(&mut refuse).ok());
+        }
+        Some(loaded)
+    }
+}
+
+/// Tells when to read the files of the hooks again: at SIGHUP, and when one has changed and was not changed since the
+/// last poll, so that a file is not read while it is written.
+pub(super) struct Changes {
+    directory: PathBuf,
+    hangup: Signal,
+    clock: Interval,
+    /// The files as they were read, and as they were at the last poll.
+    read: Vec<String>,
+    last: Vec<String>,
+}
+
+impl Changes {
+    pub(super) fn new(set: &HookSet) -> io::Result<Self> {
+        let files = HookDirectory::signature(&set.directory);
+        Ok(Self {
+            directory: set.directory.clone(),
+            hangup: signal(SignalKind::hangup())?,
+            clock: aligned_interval(POLL_INTERVAL),
+            last: files.clone(),
+            read: files,
+        })
+    }
+
+    /// Resolves when the files are to be read, and returns whether SIGHUP asked for it. Cancel safe.
+    pub(super) async fn next(&mut self) -> bool {
+        loop {
+            tokio::select! {
+                _ = self.hangup.recv() => {
+                    self.read = HookDirectory::signature(&self.directory);
+                    return true;
+                }
+                _ = self.clock.tick() => {}
+            }
+            let files = HookDirectory::signature(&self.directory);
+            let is_settled = files == self.last;
+            self.last = files;
+            if is_settled && self.last != self.read {
+                self.read.clone_from(&self.last);
+                return false;
+            }
+        }
+    }
+}

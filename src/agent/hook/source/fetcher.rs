@@ -1,0 +1,74 @@
+//! The task that reads the hook keys after each change. It sends nothing while they are unchanged and readable.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::timeout;
+
+use crate::agent::hook::reconcile::PrefixWatch;
+use crate::backoff::Backoff;
+use crate::client::{Client, HookKeysError};
+use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
+
+/// The delays after errors. No event tells of a granted permission or of a raised cluster version.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
+
+/// The hook keys at one moment, and the id of their cluster.
+pub(super) struct Snapshot {
+    pub(super) keys: HookKeys,
+    pub(super) cluster: String,
+}
+
+pub(super) type Fetched = Result<Snapshot, HookKeysError>;
+
+/// The handle of the task, which ends when this is dropped.
+pub(super) struct Fetcher {
+    pub(super) results: mpsc::Receiver<Fetched>,
+    task: JoinHandle<()>,
+}
+
+impl Fetcher {
+    pub(super) fn start(client: &Arc<Client>, prefixes: &HookPrefixes) -> Self {
+        let (sender, results) = mpsc::channel(1);
+        let task = spawn_local(run(Arc::clone(client), prefixes.clone(), sender));
+        Self { results, task }
+    }
+}
+
+impl Drop for Fetcher {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn run(client: Arc<Client>, prefixes: HookPrefixes, results: mpsc::Sender<Fetched>) {
+    let mut watch = PrefixWatch::start(&client, &prefixes);
+    let mut backoff = RETRIES;
+
+    loop {
+        watch.mark_seen();
+        let fetched = client
+            .fetch_hook_keys(&prefixes)
+            .await
+            .map(|keys| Snapshot {
+                keys,
+                cluster: client.cluster_id().unwrap_or_default(),
+            });
+
+        let has_failed = fetched.is_err();
+        if results.send(fetched).await.is_err() {
+            return;
+        }
+
+        if has_failed {
+            // Either result calls for another attempt.
+            let _ = timeout(backoff.next_delay(), watch.changed()).await;
+            client.reload_credentials();
+        } else {
+            backoff.reset();
+            watch.changed().await;
+        }
+    }
+}

@@ -1,0 +1,349 @@
+//! `hooks-from`: the keys below some prefixes as a second source of hook files.
+//!
+//! The `fetcher` reads the keys, and `selection` decides which of them count. A hook is saved on disk before it runs, and stays
+//! there until it has ended, so that a crash cannot lose its rollback.
+
+mod fetcher;
+mod selection;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use self::fetcher::{Fetcher, Snapshot};
+use self::selection::{Selection, select};
+use super::notify::Notify;
+use super::plan::HookPlan;
+use super::schema::directory::HookDirectory;
+use super::schema::file::Hook;
+use super::schema::opt_in::read_opt_in;
+use super::schema::stored::{self, StoredHooks};
+use super::status::{self, Hold};
+use super::{PrintLine, hold, sleep_until};
+use crate::client::{Client, HookKeysError};
+use crate::fleet::hook_keys::{HookPrefixes, HookSource, Rejection, SOURCE_NAME, to_hook_name};
+
+/// The interval at which an obstacle on this host is checked again, such as a missing user or a full disk.
+const RECHECK_AFTER: Duration = Duration::from_secs(2);
+
+/// The hooks that a host takes from keys.
+pub(super) struct KeyHooks {
+    directory: PathBuf,
+    state: PathBuf,
+    client: Arc<Client>,
+    print: PrintLine,
+    /// The last valid opt-in.
+    prefixes: Option<HookPrefixes>,
+    fetcher: Option<Fetcher>,
+    snapshot: Option<Snapshot>,
+    /// Whether `snapshot` is not the first one, so that a new hook in it comes from a change.
+    pub(super) is_following: bool,
+    /// The hooks to run, and the index of the keys that they reflect.
+    selection: Selection,
+    index: u64,
+    /// The hooks on disk, which include the removed ones that have yet to end.
+    saved: StoredHooks,
+    opt_in_error: Option<String>,
+    fetch_error: Option<HookKeysError>,
+    save_error: Option<String>,
+    recheck_at: Option<Instant>,
+}
+
+impl KeyHooks {
+    /// Creates the source without any hook; see [`Self::read_opt_in`].
+    pub(super) fn new(
+        directory: &Path,
+        state: &Path,
+        client: &Arc<Client>,
+        print: PrintLine,
+    ) -> Self {
+        Self {
+            directory: directory.to_owned(),
+            state: state.to_owned(),
+            client: Arc::clone(client),
+            print,
+            prefixes: None,
+            fetcher: None,
+            snapshot: None,
+            is_following: false,
+            selection: Selection::default(),
+            index: 0,
+            saved: StoredHooks::new(),
+            opt_in_error: None,
+            fetch_error: None,
+            save_error: None,
+            recheck_at: None,
+        }
+    }
+
+    /// Follows the prefixes that the opt-in names now. A file with errors changes nothing.
+    pub(super) fn read_opt_in(&mut self) {
+        let opt_in = read_opt_in(&self.directory);
+        self.opt_in_error = opt_in.as_ref().err().cloned();
+
+        if let Ok(prefixes) = opt_in
+            && prefixes != self.prefixes
+        {
+            self.follow(prefixes);
+        }
+
+        // A local hook may have come or gone too.
+        self.choose_hooks();
+    }
+
+    fn follow(&mut self, prefixes: Option<HookPrefixes>) {
+        self.saved = stored::load(&self.state).unwrap_or_else(|error| {
+            (self.print)(Some(SOURCE_NAME), &format!("warning: {error}"));
+            StoredHooks::new()
+        });
+
+        let mut hooks = self.saved.clone();
+        hooks.retain(|_, hook| {
+            prefixes
+                .as_ref()
+                .is_some_and(|prefixes| hook.is_among(prefixes))
+        });
+        self.selection = Selection {
+            hooks,
+            ..Selection::default()
+        };
+
+        self.fetcher = prefixes
+            .as_ref()
+            .map(|prefixes| Fetcher::start(&self.client, prefixes));
+        self.prefixes = prefixes;
+        self.snapshot = None;
+        self.is_following = false;
+        self.fetch_error = None;
+        self.index = 0;
+    }
+
+    /// Waits for news, and returns whether [`Self::list`] has changed. Cancel safe.
+    pub(super) async fn next(&mut self) -> bool {
+        let was_denied = self.is_denied();
+        let Some(fetcher) = &mut self.fetcher else {
+            return std::future::pending().await;
+        };
+
+        tokio::select! {
+            Some(fetched) = fetcher.results.recv() => match fetched {
+                Ok(snapshot) => {
+                    self.is_following = self.snapshot.is_some();
+                    self.snapshot = Some(snapshot);
+                    self.fetch_error = None;
+                }
+                // An outage says nothing about an earlier refusal.
+                Err(HookKeysError::Unavailable(_)) if self.fetch_error.is_some() => {}
+                Err(error) => self.fetch_error = Some(error),
+            },
+            () = sleep_until(self.recheck_at) => {}
+        }
+
+        let before = self.selection.hooks.clone();
+        let was_rechecking = self.recheck_at.is_some();
+        self.choose_hooks();
+
+        let has_recovered = was_rechecking && self.recheck_at.is_none();
+        self.selection.hooks != before || self.is_denied() != was_denied || has_recovered
+    }
+
+    /// Returns the hooks to run, by name. Local hooks win over them.
+    pub(super) fn list(&self) -> BTreeMap<String, Result<Hook, String>> {
+        let is_verified = !self.client.list_verified_endpoints().is_empty();
+
+        let mut hooks = BTreeMap::new();
+        for (name, stored) in &self.selection.hooks {
+            // The templates of a unit give root as the hook does, so they need the same connection.
+            let hook = if is_verified {
+                stored.source.parse()
+            } else {
+                Err(String::from("not started without a verified connection"))
+            };
+            hooks.insert(
+                name.clone(),
+                hook.map(|hook| Hook {
+                    is_detached: self.is_denied(),
+                    ..hook
+                }),
+            );
+        }
+        hooks
+    }
+
+    /// Returns the label of the key of a hook.
+    pub(super) fn find_label(&self, name: &str) -> Option<String> {
+        Some(self.selection.hooks.get(name)?.source.label())
+    }
+
+    /// Deletes the removed hooks from the disk once they have ended. Returns whether there were any.
+    pub(super) fn forget_ended(&mut self, is_running: impl Fn(&str) -> bool) -> bool {
+        let has_ended =
+            |name: &&String| !self.selection.hooks.contains_key(*name) && !is_running(name);
+        let ended = Vec::from_iter(self.saved.keys().filter(has_ended).cloned());
+        if ended.is_empty() {
+            return false;
+        }
+
+        for name in &ended {
+            self.saved.remove(name);
+            // An event hook that returns must not replay the changes of its absence. State hooks have no such file.
+            let _ = std::fs::remove_file(self.state.join(format!("{name}.state")));
+        }
+
+        // Ignore an error, because the next start then removes the hooks again.
+        let _ = stored::save(&self.state, &self.saved);
+        true
+    }
+
+    fn is_denied(&self) -> bool {
+        matches!(self.fetch_error, Some(HookKeysError::Refused(_)))
+    }
+
+    fn choose_hooks(&mut self) {
+        self.recheck_at = None;
+        let (Some(prefixes), Some(snapshot)) = (&self.prefixes, &self.snapshot) else {
+            return;
+        };
+
+        // Forget the hooks of another cluster if the operator has accepted this one.
+        let mut before = self.selection.hooks.clone();
+        if self
+            .find_hold()
+            .is_some_and(|hold| hold.is_accepted(&stored::to_path(&self.state)))
+        {
+            before.retain(|name, _| !self.selection.held.contains(name));
+        }
+
+        let mut lacks_user = false;
+        let selection = select(prefixes, snapshot, &before, |name, hook| {
+            if HookDirectory::has_file(&self.directory, name) {
+                let path = self.directory.join(format!("{name}.yaml"));
+                return Err((Rejection::Shadowed, path.display().to_string()));
+            }
+
+            let plan = HookPlan::new(name, hook, &self.directory, &self.state);
+            lacks_user |= plan.is_err();
+            plan.map(drop)
+                .map_err(|error| (Rejection::Invalid, error.to_string()))
+        });
+
+        let index = snapshot.keys.index;
+        self.save_error = self.save(&selection.hooks).err();
+        if self.save_error.is_none() {
+            self.selection = selection;
+            self.index = index;
+        }
+
+        if lacks_user || self.save_error.is_some() || !self.selection.held.is_empty() {
+            self.recheck_at = Some(Instant::now() + RECHECK_AFTER);
+        }
+    }
+
+    fn save(&mut self, hooks: &StoredHooks) -> Result<(), String> {
+        let mut all = self.saved.clone();
+        all.extend(hooks.clone());
+
+        if all != self.saved {
+            stored::save(&self.state, &all).map_err(|error| {
+                format!(
+                    "cannot write {}: {error}",
+                    stored::to_path(&self.state).display()
+                )
+            })?;
+            self.saved = all;
+        }
+        Ok(())
+    }
+
+    fn find_hold(&self) -> Option<Hold> {
+        let first = self.selection.held.first()?;
+        Some(Hold {
+            cluster: self.snapshot.as_ref()?.cluster.clone(),
+            example: self.find_label(first),
+            is_of_hooks: true,
+            ..Hold::default()
+        })
+    }
+
+    /// Returns the lasting reason why the host takes no change of its hooks.
+    fn find_fault(&self) -> Option<String> {
+        let lasting = self
+            .fetch_error
+            .as_ref()
+            .filter(|error| !matches!(error, HookKeysError::Unavailable(_)));
+        lasting
+            .map(HookKeysError::to_string)
+            .or_else(|| self.save_error.clone())
+    }
+
+    /// Returns the reason why the present value of a hook's key does not replace the running version.
+    pub(super) fn find_obstacle(&self, name: &str) -> Option<String> {
+        let mut rejected = self.selection.rejected.iter();
+        if let Some(hook) = rejected.find(|hook| to_hook_name(&hook.key) == name) {
+            return Some(hook.explain());
+        }
+        if self.selection.held.contains(name) {
+            return self.find_hold().as_ref().map(Hold::describe);
+        }
+        self.find_fault()
+    }
+
+    /// Reports the source, and logs its new problems. `is_settled` tells whether exactly the listed hooks run.
+    pub(super) fn report(&self, notify: &Notify, is_settled: bool) {
+        // A local hook may have had this name before it was reserved.
+        if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
+            return self
+                .opt_in_error
+                .iter()
+                .for_each(|error| (self.print)(None, error));
+        }
+        if self.prefixes.is_none() && self.opt_in_error.is_none() {
+            return notify.remove(SOURCE_NAME);
+        }
+
+        let before = notify
+            .update(SOURCE_NAME, |status| status.hooks_from.take())
+            .unwrap_or_default();
+        let HookPrefixes { api, prefixes } = self.prefixes.clone().unwrap_or_default();
+        let labels = Vec::from_iter(prefixes.iter().map(|prefix| api.label(prefix)));
+        let source = HookSource {
+            api,
+            prefixes,
+            index: if is_settled {
+                self.index
+            } else {
+                before.index.min(self.index)
+            },
+            fault: self.opt_in_error.clone().or_else(|| self.find_fault()),
+            rejected: self.selection.rejected.clone(),
+        };
+
+        let known = status::list_source_problems(&before);
+        for problem in status::list_source_problems(&source) {
+            if !known.contains(&problem) {
+                (self.print)(Some(SOURCE_NAME), &problem);
+            }
+        }
+
+        notify.update(SOURCE_NAME, |status| {
+            status.key = labels.join(",");
+            status.directory = std::path::absolute(&self.directory).ok();
+            status.started_at.get_or_insert_with(status::now);
+            status.index = self.snapshot.as_ref().map(|_| source.index);
+            status.hooks_from = Some(source);
+
+            match &self.fetch_error {
+                Some(HookKeysError::Unavailable(cause)) => status.block(cause),
+                Some(_) | None => status.unblock(),
+            }
+        });
+        hold::report(
+            self.find_hold().as_ref(),
+            SOURCE_NAME,
+            &stored::to_path(&self.state),
+            notify,
+            self.print,
+        );
+    }
+}

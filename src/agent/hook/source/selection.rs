@@ -1,0 +1,110 @@
+//! Choosing the hooks that a host runs, from the present keys and the hooks that it had. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::fetcher::Snapshot;
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::key_hook::parse_key_hook;
+use crate::agent::hook::schema::opt_in::is_below;
+use crate::agent::hook::schema::stored::{StoredHook, StoredHooks};
+use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to_hook_name};
+
+/// The result of comparing the keys with the hooks that a host had.
+#[derive(Default)]
+pub(super) struct Selection {
+    pub(super) hooks: StoredHooks,
+    pub(super) rejected: Vec<RejectedHook>,
+    /// The names of the hooks that are kept only because a new cluster has no hook below their prefix.
+    pub(super) held: BTreeSet<String>,
+}
+
+/// A verdict against a key, and its reason.
+pub(super) type Objection = (Rejection, String);
+
+/// Chooses the hooks. `check` tells whether this host can run a valid hook of some name.
+pub(super) fn select(
+    prefixes: &HookPrefixes,
+    snapshot: &Snapshot,
+    before: &StoredHooks,
+    mut check: impl FnMut(&str, &Hook) -> Result<(), Objection>,
+) -> Selection {
+    let mut by_name: BTreeMap<&str, Vec<&HookKey>> = BTreeMap::new();
+    for key in &snapshot.keys.keys {
+        by_name.entry(to_hook_name(&key.key)).or_default().push(key);
+    }
+
+    let mut selection = Selection::default();
+    for key in &snapshot.keys.keys {
+        let name = to_hook_name(&key.key);
+        let hook =
+            read(prefixes, key, &by_name[name]).and_then(|hook| check(name, &hook).map(|()| hook));
+
+        match hook {
+            Ok(hook) => {
+                let cluster = snapshot.cluster.clone();
+                selection.hooks.extend(
+                    hook.source
+                        .map(|source| (name.to_owned(), StoredHook { source, cluster })),
+                );
+            }
+            Err((kind, reason)) => selection.rejected.push(RejectedHook {
+                key: key.key.clone(),
+                index: key.modified,
+                kind,
+                reason,
+            }),
+        }
+    }
+
+    for (name, hook) in before {
+        if selection.hooks.contains_key(name) || !hook.is_among(prefixes) {
+            continue;
+        }
+
+        let is_rejected = by_name.contains_key(name.as_str());
+        let is_held = !is_rejected && is_lost(hook, prefixes, snapshot);
+        if is_rejected || is_held {
+            selection.hooks.insert(name.clone(), hook.clone());
+        }
+        if is_held {
+            selection.held.insert(name.clone());
+        }
+    }
+    selection
+}
+
+/// Returns the hook in a key. `namesakes` are all keys with its name.
+fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Result<Hook, Objection> {
+    if let Some(distrust) = key.distrust {
+        return Err((Rejection::Refused, distrust.to_string()));
+    }
+
+    // A key of an unproven author must not displace a proven one.
+    let rival = namesakes
+        .iter()
+        .find(|other| other.key != key.key && other.distrust.is_none());
+    if let Some(rival) = rival {
+        let reason = format!(
+            "{} has the same name; rename or remove one of them",
+            prefixes.api.label(&rival.key)
+        );
+        return Err((Rejection::Duplicate, reason));
+    }
+
+    parse_key_hook(prefixes.api, &key.key, &key.value)
+        .map_err(|reason| (Rejection::Invalid, reason))
+}
+
+/// Returns whether a hook is missing because nobody has applied its prefix to a new cluster yet.
+fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
+    let is_applied = |prefix: &String| {
+        let mut keys = snapshot.keys.keys.iter();
+        keys.any(|key| key.distrust.is_none() && is_below(&key.key, prefix))
+    };
+
+    let own_prefix = prefixes
+        .prefixes
+        .iter()
+        .find(|prefix| is_below(&hook.source.key, prefix));
+    hook.cluster != snapshot.cluster && !own_prefix.is_some_and(is_applied)
+}

@@ -1,0 +1,87 @@
+//! The status of `hooks-from` itself, and of the hooks that come from keys.
+
+use std::path::Path;
+
+use super::{Condition, HookStatus};
+use crate::agent::hook::schema::directory::HookDirectory;
+use crate::agent::hook::schema::opt_in::{is_below, read_opt_in};
+use crate::fleet::hook_keys::{HookSource, Rejection};
+use crate::fleet::report::Item;
+
+/// Describes the fault of a source, and each key that it has rejected.
+pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
+    let rejections = source
+        .rejected
+        .iter()
+        .map(|hook| format!("{}: {}", source.api.label(&hook.key), hook.explain()));
+    source.fault.iter().cloned().chain(rejections).collect()
+}
+
+impl HookStatus {
+    /// Returns whether it is `hooks-from`, and cannot deliver a hook. A local hook that wins is no failure.
+    pub(crate) fn is_failing_source(&self) -> bool {
+        self.hooks_from.as_ref().is_some_and(|source| {
+            source.fault.is_some()
+                || source
+                    .rejected
+                    .iter()
+                    .any(|hook| hook.kind != Rejection::Shadowed)
+        })
+    }
+
+    /// Returns whether its key has another value, which cannot replace it.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.is_outdated && self.source_obstacle.is_some()
+    }
+
+    /// Describes the problems of `hooks-from`, or the reason why a hook from a key is suspended.
+    pub(super) fn describe_source(&self) -> Option<String> {
+        if self.is_suspended() {
+            let obstacle = self.source_obstacle.as_ref()?;
+            return Some(format!(
+                "keeps its files until {} is usable ({obstacle})",
+                self.source.as_ref()?
+            ));
+        }
+
+        let problems = list_source_problems(self.hooks_from.as_ref()?);
+        if problems.is_empty() {
+            return None;
+        }
+        Some(problems.join("; "))
+    }
+
+    /// Returns whether a directory still has the file of the hook, or the opt-in that it comes from.
+    pub(super) fn is_configured(&self, directory: &Path, name: &str) -> bool {
+        if self.source.is_none() && self.hooks_from.is_none() {
+            return HookDirectory::has_file(directory, name);
+        }
+
+        match (read_opt_in(directory), &self.source) {
+            (Ok(None), _) => false,
+            (Ok(Some(opt_in)), Some(label)) => opt_in
+                .prefixes
+                .iter()
+                .any(|prefix| is_below(label, &opt_in.api.label(prefix))),
+            (Ok(Some(_)), None) | (Err(_), _) => true,
+        }
+    }
+
+    /// Returns the item of `hooks-from`, from the one that a hook with this status would have.
+    pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
+        let condition = self.condition();
+        if condition == Condition::NotRunning {
+            source.fault = Some(String::from("the hook service is not running"));
+        }
+
+        let is_active =
+            !matches!(condition, Condition::NotRunning | Condition::Held) && !self.is_cut_off;
+        if is_active {
+            return source.into_item();
+        }
+        Item {
+            hooks_from: Some(source),
+            ..plain
+        }
+    }
+}

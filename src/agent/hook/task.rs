@@ -1,0 +1,104 @@
+//! The task of one hook, which starts the hook again after an error.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::PrintLine;
+use super::event::run::{RunError, run};
+use super::notify::Notify;
+use super::plan::HookPlan;
+use super::reconcile::{self, Feeds};
+use super::shutdown::Stage;
+use crate::client::Client;
+
+/// The delay before a hook starts again whose state file cannot be used, or whose watch was refused.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+
+/// A client, and the feeds that hooks share through it.
+#[derive(Clone)]
+pub(super) struct Connection {
+    pub(super) client: Arc<Client>,
+    feeds: Rc<Feeds>,
+}
+
+impl Connection {
+    pub(super) fn new(client: Arc<Client>) -> Self {
+        Self {
+            client,
+            feeds: Rc::default(),
+        }
+    }
+}
+
+/// One hook, and the parts of the service that it uses.
+pub(super) struct HookTask {
+    pub(super) name: String,
+    pub(super) plan: HookPlan,
+    pub(super) is_from_key: bool,
+    /// Whether its error ends the process.
+    pub(super) is_single: bool,
+    pub(super) directory: PathBuf,
+    pub(super) state: PathBuf,
+    pub(super) connection: Connection,
+    pub(super) stage: watch::Receiver<Stage>,
+    pub(super) notify: Rc<Notify>,
+    /// The signal that a registration in a rollout may have become obsolete.
+    pub(super) leaving: Rc<tokio::sync::Notify>,
+    pub(super) print: PrintLine,
+}
+
+impl HookTask {
+    /// Runs the hook until it is stopped, and returns its name and its exit code.
+    pub(super) async fn run(mut self) -> (String, Result<u8, RunError>) {
+        loop {
+            let ended = self.run_once().await;
+            self.notify
+                .update(&self.name, |status| status.has_lock = false);
+
+            let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
+            match ended {
+                // A new version has passed in the rollout of the previous one, and now takes its own.
+                Ok(0) if may_restart => self.leaving.notify_one(),
+
+                Err(error) if !self.is_single => {
+                    self.report_error(&error);
+                    let stopped = self.stage.wait_for(|stage| *stage > Stage::Running);
+                    if tokio::time::timeout(RETRY_AFTER, stopped).await.is_ok() {
+                        return (self.name, Ok(0));
+                    }
+                }
+                ended => return (self.name, ended),
+            }
+        }
+    }
+
+    async fn run_once(&self) -> Result<u8, RunError> {
+        let Connection { client, feeds } = self.connection.clone();
+        let stage = self.stage.clone();
+        let notify = Rc::clone(&self.notify);
+
+        match self.plan.for_run(&self.directory, &self.state) {
+            HookPlan::Events(plan) => run(plan, client, stage, notify, self.print).await,
+            HookPlan::State(plan) => {
+                let feed = feeds.subscribe(&client, &plan.watched_subjects());
+                reconcile::run(*plan, feed, client, stage, notify, self.print).await
+            }
+        }
+    }
+
+    fn report_error(&self, error: &RunError) {
+        let seconds = RETRY_AFTER.as_secs();
+        (self.print)(
+            Some(&self.name),
+            &format!("{error}; starting again in {seconds} s"),
+        );
+
+        self.notify
+            .update(&self.name, |status| status.fail_to_start("cannot start"));
+        self.notify.mark_started(&self.name);
+    }
+}

@@ -1,0 +1,72 @@
+//! The hooks from keys in `etcdctl hook`. The commands use the copies that the hook service has accepted.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::hook_service::print_line;
+use crate::agent::hook::status::{self, list_source_problems};
+use crate::agent::hook::{HookDirectory, read_key_hooks, read_opt_in};
+use crate::client::Client;
+use crate::ctl::GlobalOptions;
+use crate::ctl::session::Session;
+use crate::fleet::hook_keys::SOURCE_NAME;
+
+/// Adds the hooks from keys to those of a directory, or warns that they cannot be read.
+pub(super) fn add(hooks: &mut HookDirectory, state: &Path) {
+    match read_key_hooks(hooks.path(), state) {
+        Ok(key_hooks) => hooks.add_key_hooks(key_hooks),
+        Err(error) => print_line(
+            None,
+            &format!("warning: hooks from keys are left out: {error}"),
+        ),
+    }
+}
+
+/// Returns the errors of the opt-in and of the keys that the hook service has rejected, and prints the warnings.
+pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
+    match read_opt_in(directory) {
+        Ok(Some(_)) => {}
+        Ok(None) => return Vec::new(),
+        Err(error) => return vec![error],
+    }
+
+    let status = status::read_all(state)
+        .unwrap_or_default()
+        .remove(SOURCE_NAME);
+    let Some(status) = status.filter(|status| status.process.is_some()) else {
+        print_line(
+            Some(SOURCE_NAME),
+            "warning: the hook service is not running, so the keys may hold newer hooks",
+        );
+        return Vec::new();
+    };
+
+    let problems = status.hooks_from.iter().flat_map(list_source_problems);
+    if status.is_failing_source() {
+        return problems
+            .map(|problem| format!("{SOURCE_NAME}: error: {problem}"))
+            .collect();
+    }
+
+    for problem in problems {
+        print_line(Some(SOURCE_NAME), &format!("warning: {problem}"));
+    }
+    Vec::new()
+}
+
+/// Returns a client with only the verified endpoints of another one, if it has any.
+///
+/// The default endpoints include a plain port, which any local user can bind while the daemon is down.
+pub(super) fn to_verified_client(global: &GlobalOptions, client: &Client) -> Option<Arc<Client>> {
+    let members = client.list_verified_endpoints();
+    if members.is_empty() {
+        return None;
+    }
+
+    let options = GlobalOptions {
+        members,
+        sync: false,
+        ..global.clone()
+    };
+    Some(Session::new(&options).client)
+}

@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint};
 
 use super::client_config::{ClientConfig, CredentialFiles, normalize_endpoint};
 use super::mode::{ETCD_VARIABLES, Mode};
+use super::policy::Policy;
 use super::terminal::password;
 use super::{Exit, Output, args, flag_name};
 use crate::client::v3::MessageLimits;
@@ -183,7 +184,7 @@ pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static
         .filter(|(id, _)| is_given(matches, id));
     flags
         .find_map(|(id, _)| mode.find_variable(id))
-        .filter(|_| uses_cluster(matches))
+        .filter(|_| policy.uses_cluster)
 }
 
 /// Returns whether a global flag is on the command line.
@@ -265,14 +266,18 @@ impl GlobalOptions {
     /// # Errors
     ///
     /// A setting is not valid, or a file that it names cannot be read.
-    pub(super) fn read(mode: Mode, matches: &ArgMatches) -> Result<Self, Exit> {
-        Self::read_for(mode, false, matches)
+    pub(super) fn read(mode: Mode, policy: Policy, matches: &ArgMatches) -> Result<Self, Exit> {
+        Self::read_for(mode, policy, false, matches)
     }
 
     /// Does the same for a command of etcd's program.
-    pub(super) fn read_for_etcd(mode: Mode, matches: &ArgMatches) -> Result<Self, Exit> {
-        if uses_cluster(matches) {
-            return Self::read_for(mode, true, matches);
+    pub(super) fn read_for_etcd(
+        mode: Mode,
+        policy: Policy,
+        matches: &ArgMatches,
+    ) -> Result<Self, Exit> {
+        if policy.uses_cluster {
+            return Self::read_for(mode, policy, true, matches);
         }
         let local = Self::new(Vec::new(), Connector::default());
         Ok(Self {
@@ -282,24 +287,25 @@ impl GlobalOptions {
         })
     }
 
-    fn read_for(mode: Mode, is_etcd_command: bool, matches: &ArgMatches) -> Result<Self, Exit> {
-        let verb = matches.subcommand_name().unwrap_or_default();
-        let uses_cluster = uses_cluster(matches);
-        let is_endless = is_endless(matches);
-        let is_patient = is_patient(matches);
-        let follows_files = follows_credential_files(matches);
+    fn read_for(
+        mode: Mode,
+        policy: Policy,
+        is_etcd_command: bool,
+        matches: &ArgMatches,
+    ) -> Result<Self, Exit> {
         let matches = innermost(matches);
-        let mut config = ClientConfig::from_flags(matches, uses_cluster, mode, is_etcd_command)?;
+        let mut config =
+            ClientConfig::from_flags(matches, policy.uses_cluster, mode, is_etcd_command)?;
         let mut credential_files = None;
-        if uses_cluster {
+        if policy.uses_cluster {
             let flags = config.clone();
             config = config.or_file()?;
-            if follows_files {
+            if policy.reloads_credentials {
                 credential_files = Some(CredentialFiles::new(flags, config.clone()));
             }
         }
         let (mut endpoints, members): (Vec<_>, _) = config
-            .endpoints(verb, mode, is_etcd_command)?
+            .endpoints(policy.socket, mode, is_etcd_command)?
             .into_iter()
             .unzip();
         if config.has_default_endpoints() {
@@ -342,60 +348,13 @@ impl GlobalOptions {
             debug: matches.get_flag("debug"),
             hides_values: false,
             sync: !config.no_sync,
-            is_patient,
+            is_patient: policy.is_patient,
             timeout: timeout("timeout")?,
-            total_timeout: timeout("total-timeout")?.filter(|_| !is_endless),
+            total_timeout: timeout("total-timeout")?.filter(|_| !policy.is_endless),
             tls: config.connector()?,
             credentials: config.credentials(ask)?.filter(is_used),
             credential_files,
         })
-    }
-}
-
-/// Returns whether a command runs until it is stopped.
-fn is_endless(matches: &ArgMatches) -> bool {
-    let inner = innermost(matches);
-    match matches.subcommand() {
-        Some(("watch" | "lock" | "with-lock" | "announce", _)) => true,
-        Some(("status", _)) => inner.get_flag("watch"),
-        _ => false,
-    }
-}
-
-/// Returns whether a command acts on the fleet, by requests that may be repeated. Hooks and announcers retry by themselves.
-fn is_patient(matches: &ArgMatches) -> bool {
-    match matches.subcommand() {
-        Some(("v3" | "host", inner)) => is_patient(inner),
-        Some((verb, _)) => matches!(
-            verb,
-            "lock" | "with-lock" | "reboot" | "rollout" | "apply" | "undo" | "drain" | "resume"
-        ),
-        None => false,
-    }
-}
-
-/// Returns whether a command runs as a service, and so outlasts a password or a certificate.
-fn follows_credential_files(matches: &ArgMatches) -> bool {
-    match matches.subcommand() {
-        Some(("v3", inner)) => follows_credential_files(inner),
-        Some(("lease", inner)) => inner.subcommand_name() == Some("keep-alive"),
-        Some((verb, _)) => matches!(
-            verb,
-            "hook" | "exec-watch" | "announce" | "lock" | "with-lock" | "elect" | "reboot"
-        ),
-        None => false,
-    }
-}
-
-/// Returns whether a command sends requests to the cluster. The others work with a broken client configuration too.
-fn uses_cluster(matches: &ArgMatches) -> bool {
-    match matches.subcommand() {
-        Some(("completion" | "man" | "secret" | "tls" | "discovery" | "recover", _)) => false,
-        Some(("version", _)) => false,
-        Some(("v3", inner)) => uses_cluster(inner),
-        Some(("snapshot", inner)) => inner.subcommand_name() == Some("save"),
-        Some(("hook", inner)) => matches!(inner.subcommand_name(), Some("run" | "check")),
-        _ => true,
     }
 }
 

@@ -30,6 +30,7 @@ mod members;
 mod mode;
 mod notation;
 mod number;
+mod policy;
 mod reboot;
 mod rollout;
 mod security;
@@ -56,20 +57,27 @@ pub use terminal::output::Output;
 use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
 use mode::Mode;
+use policy::ChoosePolicy;
 use v3::etcd;
 
-/// One command: its command line, and the function that executes it.
+/// One command: its command line, the function that executes it, and its retries and timeouts.
 struct Verb {
     command: fn() -> Command,
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
+    policy: ChoosePolicy,
 }
 
 /// Creates a row of [`GROUPS`].
 const fn verb(
     command: fn() -> Command,
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
+    policy: ChoosePolicy,
 ) -> Verb {
-    Verb { command, run }
+    Verb {
+        command,
+        run,
+        policy,
+    }
 }
 
 /// The commands under one heading of the help.
@@ -79,101 +87,102 @@ struct Group {
 }
 
 /// All commands, in the order the help shows them.
+#[rustfmt::skip]
 const GROUPS: &[Group] = &[
     Group {
         heading: "v2 keys",
         verbs: &[
-            verb(keys::ls::command, keys::ls::run),
-            verb(keys::get::command, keys::get::run),
-            verb(keys::set::command, keys::set::run),
-            verb(keys::mk::command, keys::mk::run),
-            verb(keys::update::command, keys::update::run),
-            verb(keys::rm::command, keys::rm::run),
-            verb(keys::mkdir::command, keys::mkdir::run),
-            verb(keys::setdir::command, keys::setdir::run),
-            verb(keys::updatedir::command, keys::updatedir::run),
-            verb(keys::rmdir::command, keys::rmdir::run),
-            verb(keys::txn::command, keys::txn::run),
-            verb(keys::watch::command, keys::watch::run),
+            verb(keys::ls::command, keys::ls::run, policy::request),
+            verb(keys::get::command, keys::get::run, policy::request),
+            verb(keys::set::command, keys::set::run, policy::request),
+            verb(keys::mk::command, keys::mk::run, policy::request),
+            verb(keys::update::command, keys::update::run, policy::request),
+            verb(keys::rm::command, keys::rm::run, policy::request),
+            verb(keys::mkdir::command, keys::mkdir::run, policy::request),
+            verb(keys::setdir::command, keys::setdir::run, policy::request),
+            verb(keys::updatedir::command, keys::updatedir::run, policy::request),
+            verb(keys::rmdir::command, keys::rmdir::run, policy::request),
+            verb(keys::txn::command, keys::txn::run, policy::request),
+            verb(keys::watch::command, keys::watch::run, policy::watch),
         ],
     },
     Group {
         heading: "v3 keys and leases",
-        verbs: &[verb(v3::command, v3::run)],
+        verbs: &[verb(v3::command, v3::run, v3::choose_policy)],
     },
     Group {
         heading: "Configuration",
         verbs: &[
-            verb(hook::render::command, hook::render::run),
-            verb(change::diff::command, change::diff::run),
-            verb(change::apply::command, change::apply::run),
-            verb(change::undo::command, change::undo::run),
-            verb(history::command, history::run),
+            verb(hook::render::command, hook::render::run, policy::request),
+            verb(change::diff::command, change::diff::run, policy::request),
+            verb(change::apply::command, change::apply::run, policy::patient),
+            verb(change::undo::command, change::undo::run, policy::patient),
+            verb(history::command, history::run, policy::request),
         ],
     },
     Group {
         heading: "Hooks",
         verbs: &[
-            verb(hook::command, hook::run),
-            verb(rollout::command, rollout::run),
-            verb(hook::exec_watch::command, hook::exec_watch::run),
+            verb(hook::command, hook::run, policy::hook),
+            verb(rollout::command, rollout::run, policy::patient),
+            verb(hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
         ],
     },
     Group {
         heading: "Services and locks",
         verbs: &[
-            verb(announce::command, announce::run),
-            verb(lock::command, lock::run),
-            verb(lock::old_command, lock::run),
-            verb(reboot::command, reboot::run),
+            verb(announce::command, announce::run, policy::announce),
+            verb(lock::command, lock::run, policy::lock),
+            verb(lock::old_command, lock::run, policy::lock),
+            verb(reboot::command, reboot::run, policy::reboot),
         ],
     },
     Group {
         heading: "Monitoring",
         verbs: &[
-            verb(health::status::command, health::status::run),
-            verb(health::doctor::command, health::doctor::run),
-            verb(health::cluster_health::command, health::cluster_health::run),
-            verb(cluster::alarm::command, cluster::alarm::run),
-            verb(health::debug::command, health::debug::run),
+            verb(health::status::command, health::status::run, policy::status),
+            verb(health::doctor::command, health::doctor::run, policy::request),
+            verb(health::cluster_health::command, health::cluster_health::run, policy::request),
+            verb(cluster::alarm::command, cluster::alarm::run, policy::request),
+            verb(health::debug::command, health::debug::run, policy::request),
         ],
     },
     Group {
         heading: "Cluster",
         verbs: &[
-            verb(cluster::member::command, cluster::member::run),
-            verb(cluster::config::command, cluster::config::run),
-            verb(cluster::version::command, cluster::version::run),
-            verb(cluster::recover::command, cluster::recover::run),
-            verb(cluster::discovery::command, cluster::discovery::run),
+            verb(cluster::member::command, cluster::member::run, policy::request),
+            verb(cluster::config::command, cluster::config::run, policy::request),
+            verb(cluster::version::command, cluster::version::run, policy::request),
+            verb(cluster::recover::command, cluster::recover::run, policy::offline),
+            verb(cluster::discovery::command, cluster::discovery::run, policy::offline),
         ],
     },
     Group {
         heading: "Backups",
         verbs: &[
-            verb(backup::snapshot::command, backup::snapshot::run),
-            verb(backup::export::command, backup::export::run),
-            verb(backup::import::command, backup::import::run),
+            verb(backup::snapshot::command, backup::snapshot::run, policy::snapshot),
+            verb(backup::export::command, backup::export::run, policy::request),
+            verb(backup::import::command, backup::import::run, policy::request),
         ],
     },
     Group {
         heading: "Security",
         verbs: &[
-            verb(security::tls::command, security::tls::run),
-            verb(security::secret::command, security::secret::run),
-            verb(security::token::command, security::token::run),
-            verb(host::command, host::run),
-            verb(security::auth::command, security::auth::run),
-            verb(security::user::command, security::user::run),
-            verb(security::role::command, security::role::run),
+            verb(security::tls::command, security::tls::run, policy::offline),
+            verb(security::secret::command, security::secret::run, policy::offline),
+            verb(security::token::command, security::token::run, policy::request),
+            verb(host::command, host::run, policy::host),
+            verb(security::auth::command, security::auth::run, policy::request),
+            verb(security::user::command, security::user::run, policy::request),
+            verb(security::role::command, security::role::run, policy::request),
         ],
     },
     Group {
         heading: "Tools",
         verbs: &[
-            verb(bench::command, bench::measure),
-            verb(manual::completion::command, manual::completion::run),
-            verb(manual::man::command, manual::man::run),
+            verb(bench::command, bench::measure, policy::bench),
+            verb(manual::completion::command, manual::completion::run, policy::offline),
+            verb(manual::man::command, manual::man::run, policy::offline),
         ],
     },
 ];
@@ -236,7 +245,11 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
             "{name} has no --{flag}; its format is set by --output{tip}"
         )));
     }
-    let global = GlobalOptions::read(mode, &matches)?;
+
+    let Some(verb) = verbs().find(|verb| (verb.command)().get_name() == name) else {
+        return Err(Exit::usage(format!("unknown command {name}")));
+    };
+    let global = GlobalOptions::read(mode, (verb.policy)(inner), &matches)?;
     let has_fallback = api_fallback::VERBS.contains(&name);
     if !has_fallback {
         v3::hints::explain_api_variable(name, &global);
@@ -244,10 +257,8 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
     if mode == Mode::Etcd {
         crate::agent::hook::export_variables(global::translate_variables());
     }
-    match verbs().find(|verb| (verb.command)().get_name() == name) {
-        Some(verb) => (verb.run)(&global, inner)?,
-        None => return Err(Exit::usage(format!("unknown command {name}"))),
-    }
+
+    (verb.run)(&global, inner)?;
     if has_fallback {
         v3::hints::explain_api_variable(name, &global);
     }

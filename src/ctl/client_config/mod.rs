@@ -16,6 +16,7 @@ pub(super) use reload::CredentialFiles;
 use super::args::variable;
 use super::flag_name::{self, CERT_FILE, KEY_FILE, PEERS, USERNAME};
 use super::mode::Mode;
+use super::policy::SocketUse;
 use super::terminal::password;
 use super::{Exit, args};
 use crate::client::LocalDaemon;
@@ -225,10 +226,10 @@ impl ClientConfig {
         })
     }
 
-    /// Returns the endpoints for the command `verb`, each as it was written. `is_etcd` tells whether it is one of etcd's.
+    /// Returns the endpoints of a command, each as it was written. `is_etcd` tells whether the command is one of etcd's.
     pub(super) fn endpoints(
         &self,
-        verb: &str,
+        socket: SocketUse,
         mode: Mode,
         is_etcd: bool,
     ) -> Result<Vec<(String, Address)>, Exit> {
@@ -237,7 +238,7 @@ impl ClientConfig {
         // As in etcd's program, certificates decide on TLS where a URL does not.
         let is_tls = self.requires_tls || has_certificates && (is_etcd || has_setting);
         let names = match &self.names[..] {
-            [] => default_endpoints(verb, mode, is_etcd),
+            [] => default_endpoints(socket, mode, is_etcd),
             names => names.to_vec(),
         };
         let parse = |name: String| {
@@ -297,14 +298,14 @@ impl ClientConfig {
     }
 }
 
-fn default_endpoints(verb: &str, mode: Mode, is_etcd: bool) -> Vec<String> {
+fn default_endpoints(socket: SocketUse, mode: Mode, is_etcd: bool) -> Vec<String> {
     if is_etcd && mode == Mode::Etcd {
         return vec![String::from(ETCD_LOOPBACK)];
     }
-    let socket = match verb {
-        // It measures the port.
-        "bench" => None,
-        _ => LocalDaemon::default_socket(matches!(verb, "hook" | "announce" | "reboot")),
+    let socket = match socket {
+        SocketUse::Never => None,
+        SocketUse::IfPresent => LocalDaemon::default_socket(false),
+        SocketUse::Expected => LocalDaemon::default_socket(true),
     };
     let mut names = Vec::from_iter(socket.map(|socket| format!("unix://{}", socket.host)));
     names.push(String::from(LOOPBACK));

@@ -231,7 +231,7 @@ pub(in crate::ctl) fn run(mode: Mode, matches: &ArgMatches) -> Result<(), Exit> 
             format!("{name} conflicts with its flag; unset the variable, or omit the flag");
         return Err(Status::Error.usage(message).into_etcd());
     }
-    let global = GlobalOptions::read_for_etcd(mode, matches);
+    let global = GlobalOptions::read_for_etcd(mode, super::find_policy(matches), matches);
     let global = global.map_err(|exit| Status::BadArguments.of(exit).into_etcd())?;
     super::dispatch(&global, matches).map_err(Failure::into_etcd)
 }

@@ -30,6 +30,7 @@ use clap::builder::ValueParser;
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use super::notation::{ZERO, format_lease, parse_lease};
+use super::policy::{self, ChoosePolicy, Policy};
 use super::terminal::output;
 use super::{Exit, GlobalOptions, args, global};
 use crate::client::v3::prefix_end;
@@ -43,6 +44,7 @@ struct Verb {
     command: fn() -> Command,
     run: fn(&Context, &ArgMatches) -> Outcome,
     span: Span,
+    policy: ChoosePolicy,
 }
 
 const fn verb(
@@ -50,38 +52,40 @@ const fn verb(
     command: fn() -> Command,
     run: fn(&Context, &ArgMatches) -> Outcome,
     span: Span,
+    policy: ChoosePolicy,
 ) -> Verb {
     Verb {
         name,
         command,
         run,
         span,
+        policy,
     }
 }
 
 /// All commands, in the order the help shows them.
 #[rustfmt::skip]
 const VERBS: &[Verb] = &[
-    verb("put", kv::put_command, kv::put, Span::Short),
-    verb("get", kv::get_command, kv::get, Span::Short),
-    verb("del", kv::del_command, kv::del, Span::Short),
-    verb("txn", txn::command, txn::run, Span::Long),
-    verb("watch", watch::command, watch::run, Span::Endless),
-    verb("lease", lease::command, lease::run, Span::Short),
-    verb("compact", kv::compact_command, kv::compact, Span::Short),
-    verb("lock", lock::lock_command, lock::lock, Span::Endless),
-    verb("elect", lock::elect_command, lock::elect, Span::Endless),
-    verb("endpoint", endpoint::command, endpoint::run, Span::Short),
-    verb("defrag", endpoint::defrag_command, endpoint::defrag, Span::Short),
-    verb("move-leader", endpoint::move_leader_command, endpoint::move_leader, Span::Short),
-    verb("downgrade", downgrade::command, downgrade::run, Span::Short),
-    verb("alarm", alarm::command, alarm::run, Span::Short),
-    verb("member", member::command, member::run, Span::Short),
-    verb("auth", user::auth_command, user::auth, Span::Short),
-    verb("user", user::command, user::run, Span::Long),
-    verb("role", role::command, role::run, Span::Long),
-    verb("snapshot", snapshot::command, snapshot::run, Span::Long),
-    verb("version", version_command, print_version, Span::Short),
+    verb("put", kv::put_command, kv::put, Span::Short, policy::request),
+    verb("get", kv::get_command, kv::get, Span::Short, policy::request),
+    verb("del", kv::del_command, kv::del, Span::Short, policy::request),
+    verb("txn", txn::command, txn::run, Span::Long, policy::request),
+    verb("watch", watch::command, watch::run, Span::Endless, policy::watch),
+    verb("lease", lease::command, lease::run, Span::Short, policy::lease),
+    verb("compact", kv::compact_command, kv::compact, Span::Short, policy::request),
+    verb("lock", lock::lock_command, lock::lock, Span::Endless, policy::lock),
+    verb("elect", lock::elect_command, lock::elect, Span::Endless, policy::long_lived),
+    verb("endpoint", endpoint::command, endpoint::run, Span::Short, policy::request),
+    verb("defrag", endpoint::defrag_command, endpoint::defrag, Span::Short, policy::request),
+    verb("move-leader", endpoint::move_leader_command, endpoint::move_leader, Span::Short, policy::request),
+    verb("downgrade", downgrade::command, downgrade::run, Span::Short, policy::request),
+    verb("alarm", alarm::command, alarm::run, Span::Short, policy::request),
+    verb("member", member::command, member::run, Span::Short, policy::request),
+    verb("auth", user::auth_command, user::auth, Span::Short, policy::request),
+    verb("user", user::command, user::run, Span::Long, policy::request),
+    verb("role", role::command, role::run, Span::Long, policy::request),
+    verb("snapshot", snapshot::command, snapshot::run, Span::Long, policy::snapshot),
+    verb("version", version_command, print_version, Span::Short, policy::offline),
 ];
 
 /// Returns the command line.
@@ -100,6 +104,24 @@ pub(crate) fn command() -> Command {
         )
         .args(global::output_flags())
         .subcommands(VERBS.iter().map(|verb| (verb.command)()))
+}
+
+/// Returns the policy of `etcdctl v3 COMMAND`. It keeps `--total-timeout`, which the [`Span`] of the command then applies.
+pub(super) fn choose_policy(matches: &ArgMatches) -> Policy {
+    Policy {
+        is_endless: false,
+        ..find_policy(matches)
+    }
+}
+
+/// Returns the policy in the table row of the subcommand in `matches`.
+fn find_policy(matches: &ArgMatches) -> Policy {
+    if let Some((name, inner)) = matches.subcommand()
+        && let Some(verb) = VERBS.iter().find(|verb| verb.name == name)
+    {
+        return (verb.policy)(inner);
+    }
+    policy::request(matches)
 }
 
 /// Runs one of the commands.

@@ -1,0 +1,149 @@
+//! How a command uses its connection to the cluster: its retries, its timeouts and its default endpoint.
+//!
+//! Each row in a table of commands names one of the functions here, so a new command cannot omit the decision.
+
+use clap::ArgMatches;
+
+/// Returns the policy of a command, given its own arguments.
+pub(super) type ChoosePolicy = fn(&ArgMatches) -> Policy;
+
+/// The connection settings that depend on the command.
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    /// Whether the command sends requests. Other commands also work with a broken client configuration.
+    pub(super) uses_cluster: bool,
+    /// Whether the command runs until it is stopped, so that `--total-timeout` does not apply.
+    pub(super) is_endless: bool,
+    /// Whether the client retries requests during an outage. Hooks and announcers have retry loops of their own.
+    pub(super) is_patient: bool,
+    /// Whether the command reloads its password and certificate, which it may outlast.
+    pub(super) reloads_credentials: bool,
+    pub(super) socket: SocketUse,
+}
+
+/// The place of the local daemon's unix socket among the default endpoints.
+#[derive(Clone, Copy)]
+pub(super) enum SocketUse {
+    /// The command uses only the TCP port.
+    Never,
+    /// The command prefers the socket if it exists.
+    IfPresent,
+    /// The command runs as a service, which may start before the daemon has created the socket.
+    Expected,
+}
+
+const REQUEST: Policy = Policy {
+    uses_cluster: true,
+    is_endless: false,
+    is_patient: false,
+    reloads_credentials: false,
+    socket: SocketUse::IfPresent,
+};
+
+const SERVICE: Policy = Policy {
+    reloads_credentials: true,
+    socket: SocketUse::Expected,
+    ..REQUEST
+};
+
+/// Returns the policy of a command that sends a few requests and ends.
+pub(super) fn request(_: &ArgMatches) -> Policy {
+    REQUEST
+}
+
+/// Returns the policy of a command that needs no client configuration.
+pub(super) fn offline(_: &ArgMatches) -> Policy {
+    Policy {
+        uses_cluster: false,
+        ..REQUEST
+    }
+}
+
+/// Returns the policy of a command that changes the fleet by requests that are safe to repeat.
+pub(super) fn patient(_: &ArgMatches) -> Policy {
+    Policy {
+        is_patient: true,
+        ..REQUEST
+    }
+}
+
+/// Returns the policy of a command that may run for longer than its credentials are valid.
+pub(super) fn long_lived(_: &ArgMatches) -> Policy {
+    Policy {
+        reloads_credentials: true,
+        ..REQUEST
+    }
+}
+
+pub(super) fn watch(_: &ArgMatches) -> Policy {
+    Policy {
+        is_endless: true,
+        ..REQUEST
+    }
+}
+
+pub(super) fn lock(_: &ArgMatches) -> Policy {
+    Policy {
+        is_endless: true,
+        is_patient: true,
+        reloads_credentials: true,
+        ..REQUEST
+    }
+}
+
+pub(super) fn announce(_: &ArgMatches) -> Policy {
+    Policy {
+        is_endless: true,
+        ..SERVICE
+    }
+}
+
+pub(super) fn reboot(_: &ArgMatches) -> Policy {
+    Policy {
+        is_patient: true,
+        ..SERVICE
+    }
+}
+
+/// Returns the policy of `bench`, which avoids the socket because it measures the TCP port.
+pub(super) fn bench(_: &ArgMatches) -> Policy {
+    Policy {
+        socket: SocketUse::Never,
+        ..REQUEST
+    }
+}
+
+pub(super) fn status(matches: &ArgMatches) -> Policy {
+    Policy {
+        is_endless: matches.get_flag("watch"),
+        ..REQUEST
+    }
+}
+
+pub(super) fn hook(matches: &ArgMatches) -> Policy {
+    Policy {
+        uses_cluster: matches!(matches.subcommand_name(), Some("run" | "check")),
+        ..SERVICE
+    }
+}
+
+pub(super) fn host(matches: &ArgMatches) -> Policy {
+    Policy {
+        is_patient: matches!(matches.subcommand_name(), Some("drain" | "resume")),
+        ..REQUEST
+    }
+}
+
+pub(super) fn snapshot(matches: &ArgMatches) -> Policy {
+    Policy {
+        uses_cluster: matches.subcommand_name() == Some("save"),
+        ..REQUEST
+    }
+}
+
+pub(super) fn lease(matches: &ArgMatches) -> Policy {
+    Policy {
+        reloads_credentials: matches.subcommand_name() == Some("keep-alive"),
+        ..REQUEST
+    }
+}

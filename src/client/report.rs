@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::Method;
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
@@ -14,11 +14,13 @@ use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
 use crate::cluster::Address;
 use crate::fleet::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
-use crate::net::http::Connection;
+use crate::net::http::{Connection, root_cause};
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
 use crate::tick::next_tick;
-use crate::transport::http;
+
+/// The size limit for a response of the daemon.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The time between two pushes of an unchanged status; also the timeout of a push.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -95,12 +97,33 @@ async fn push_again(last: Option<Connection>, socket: &Address, json: Bytes) -> 
         return Some(connection);
     }
 
+    push_on(connect(socket).await.ok()?, json).await
+}
+
+async fn connect(socket: &Address) -> io::Result<Connection> {
     let options = ConnectOptions {
         timeout: INTERVAL,
         keepalive: None,
     };
     let opened = Connection::open(socket, &Connector::default(), &ProxyRule::Direct, options).await;
-    push_on(opened.ok()?, json).await
+    opened.map_err(Into::into)
+}
+
+/// Sends a request on a new connection, and returns the status and the body of the response.
+async fn exchange(
+    socket: &Address,
+    request: hyper::Request<Full<Bytes>>,
+) -> io::Result<(u16, Bytes)> {
+    let mut connection = connect(socket).await?;
+    let sent = connection.send(request).await;
+    let response =
+        sent.map_err(|failed| io::Error::other(root_cause(&failed.error).to_string()))?;
+
+    let status = response.status().as_u16();
+    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
+        .collect()
+        .await;
+    Ok((status, body.map_err(io::Error::other)?.to_bytes()))
 }
 
 /// Pushes a status, and returns the connection if the daemon has accepted the status.
@@ -150,11 +173,13 @@ async fn send(
     *request.method_mut() = method;
     *request.uri_mut() = hyper::Uri::from_static(path);
     let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));
-    let response = http::request(&Connector::default(), socket, request, INTERVAL).await;
-    let response = response
+    let (status, body) = timeout(INTERVAL, exchange(socket, request))
+        .await
+        .unwrap_or_else(|_| Err(io::Error::other("waiting for the answer timed out")))
         .map_err(|error| io::Error::new(io::ErrorKind::NotConnected, failed(&error.to_string())))?;
-    match response.status.as_u16() {
-        200..300 => Ok(response.body),
+
+    match status {
+        200..300 => Ok(body),
         403 => Err(failed("only root may read or set the status of this host")),
         // An earlier standby redirects, and an earlier worker forwards.
         307 | 404 => Err(failed(

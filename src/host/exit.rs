@@ -4,7 +4,6 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use crate::config::ConfigError;
-use crate::wal::StorageError;
 
 /// A fatal error: a message, and the kind of failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,25 +68,5 @@ impl From<&str> for Failure {
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
         Self::Options(error.to_string())
-    }
-}
-
-impl From<StorageError> for Failure {
-    fn from(error: StorageError) -> Self {
-        let why = error.to_string();
-        match error {
-            StorageError::Damaged { .. }
-            | StorageError::Newer { .. }
-            | StorageError::NotADirectory { .. }
-            | StorageError::NotOurs { .. }
-            | StorageError::CannotCreate { .. }
-            | StorageError::Foreign { .. } => Self::Directory(why),
-            // The other process may end, and a disk may become available.
-            StorageError::Io { .. }
-            | StorageError::Full { .. }
-            | StorageError::InUse { .. }
-            | StorageError::Impossible { .. }
-            | StorageError::Failed { .. } => Self::Other(why),
-        }
     }
 }

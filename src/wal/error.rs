@@ -6,6 +6,7 @@ use std::path::Path;
 use super::data_dir::owner::{current_user, owner_name};
 use super::disk::Disk;
 use super::disk::presence::Vanished;
+use crate::host::Failure;
 
 /// A storage error. `Display` also says what to do about it.
 #[derive(Debug, thiserror::Error)]
@@ -234,5 +235,25 @@ fn access_advice(owner: &str, user: &str) -> String {
         "its permissions do not allow it (to fix this: chmod -R u+rwX".to_owned()
     } else {
         format!("it belongs to {owner}, not to {user} (to fix this: chown -R {user}")
+    }
+}
+
+impl From<StorageError> for Failure {
+    fn from(error: StorageError) -> Self {
+        let why = error.to_string();
+        match error {
+            StorageError::Damaged { .. }
+            | StorageError::Newer { .. }
+            | StorageError::NotADirectory { .. }
+            | StorageError::NotOurs { .. }
+            | StorageError::CannotCreate { .. }
+            | StorageError::Foreign { .. } => Self::Directory(why),
+            // Allow a restart, because the other process may end, and a disk may become available.
+            StorageError::Io { .. }
+            | StorageError::Full { .. }
+            | StorageError::InUse { .. }
+            | StorageError::Impossible { .. }
+            | StorageError::Failed { .. } => Self::Other(why),
+        }
     }
 }

@@ -276,9 +276,20 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
             "crate::wal",
             "crate::http",
             "crate::server",
+            "crate::transport",
             "crate::ctl",
         ],
         "the client knows the API, not the server",
+    ),
+    (
+        "src/host",
+        &[
+            "crate::wal",
+            "crate::store",
+            "crate::transport",
+            "crate::server",
+        ],
+        "every program uses the host, so it knows nothing of the server",
     ),
     ("src/ctl", SERVER, "etcdctl knows the API, not the server"),
     (

@@ -38,11 +38,29 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
       - if: contains(matrix.steps, 'workflows')
         run: |
           go install github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
           echo "$(go env GOPATH)/bin" >>"$GITHUB_PATH"
       - run: .ci/run ${{ matrix.steps }}
+
+  # Checks all targets with the oldest Rust that Cargo.toml promises.
+  oldest-rust:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+          rustup toolchain install --profile minimal "$version"
+          echo "RUSTUP_TOOLCHAIN=$version" >>"$GITHUB_ENV"
+      - uses: Swatinem/rust-cache@v2
+      - run: cargo check --locked --all-targets
 
   # The steps that use packages of Debian 12, or root. Privileged for namespaces, mounts and ptrace.
   debian:
@@ -68,6 +86,9 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup toolchain install
           apt-get update -q
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
       # For kube-apiserver.
       - if: contains(matrix.steps, 'v3')
         uses: mamba-org/setup-micromamba@v2

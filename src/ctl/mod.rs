@@ -113,7 +113,7 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "Configuration",
         verbs: &[
-            verb(hook::render::command, hook::render::run, policy::request),
+            verb(hook::render::command, hook::render::run, policy::offline),
             verb(change::diff::command, change::diff::run, policy::request),
             verb(change::apply::command, change::apply::run, policy::patient),
             verb(change::undo::command, change::undo::run, policy::patient),

@@ -122,7 +122,7 @@ pub(super) fn status(matches: &ArgMatches) -> Policy {
 
 pub(super) fn hook(matches: &ArgMatches) -> Policy {
     Policy {
-        uses_cluster: matches!(matches.subcommand_name(), Some("run" | "check")),
+        uses_cluster: matches!(matches.subcommand_name(), Some("run" | "check" | "write")),
         ..SERVICE
     }
 }

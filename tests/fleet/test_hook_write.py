@@ -173,3 +173,12 @@ def test_without_saved_files_only_the_same_content_is_restored(host):
     write(host)
     assert host.read() == "one"
     host.start().wait_for_count("serves", "one", 2)
+
+
+def test_the_client_configuration_is_read(programs, processes):
+    config = processes.folder / "client.conf"
+    config.write_text("no_such_setting = 1\n")
+
+    command = [programs / "etcdctl", "--config", config, "hook", "write", "--dir", processes.folder, "--wait", "0", "app"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    assert done.returncode != 0 and "no_such_setting" in done.stderr

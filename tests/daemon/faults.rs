@@ -5,39 +5,29 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, Member, TIMEOUT};
 use crate::healing::wait_for_witness;
 use crate::sync::slow_down;
 
-/// Maximum time from the end of a leader to the next acknowledged write.
-const OUTAGE_MAX: Duration = Duration::from_millis(1_200);
-
-/// After a kill of the leader, the first write is acknowledged within 1.2 s. On a busy machine not every time: the
-/// median counts. `OXETCD_FAILOVERS` sets the number of kills.
+/// The case `failover` of `tests/bench/compare` measures how long the replacement takes.
 #[test]
-fn a_lost_leader_is_replaced_quickly() {
-    crate::turn::run_alone();
-    let given = std::env::var("OXETCD_FAILOVERS").ok();
-    let kills = given.and_then(|text| text.parse().ok()).unwrap_or(5);
+fn a_lost_leader_is_replaced_and_no_write_is_lost() {
     let mut cluster = Cluster::start(3);
-    let mut outages = Vec::new();
-    for _ in 0..kills {
+    for round in 0..5 {
         let leader = cluster.wait_for_leader(0);
-        let other = (leader + 1) % 3;
+        let survivor = (leader + 1) % 3;
+        let before = format!("/before-{round}");
+        cluster.wait_for(leader, |member| member.try_set(&before, "x"));
+
         cluster.members[leader].kill();
-        let killed = Instant::now();
-        cluster.wait_for(other, |member| {
-            let answer = member.put("/v2/keys/failover", "value=x");
-            answer.is_ok_and(|answer| answer.status < 300)
-        });
-        outages.push(killed.elapsed());
+        let after = format!("/after-{round}");
+        cluster.wait_for(survivor, |member| member.try_set(&after, "x"));
+        cluster.wait_for(survivor, |member| member.has(&before));
+
         cluster.members[leader].start();
-        cluster.wait_for_size(leader, 3);
+        cluster.wait_for(leader, |member| member.has(&after));
     }
-    outages.sort();
-    assert!(outages[kills / 2] < OUTAGE_MAX, "{outages:?}");
 }
 
 /// Lower the limit on open files of a running member, and let clients use up what is left.

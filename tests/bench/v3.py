@@ -93,9 +93,11 @@ def format_report(args, results):
             for work, name in WORKLOADS.items() for quantity, unit in QUANTITIES.items()]
     rows.append(row(f"{args.keys:,} keys: resident memory of a member, MB", "memory", "MB"))
     rows += [row(f"{name}, round trip of {trip} ms: requests/s", f"{work}, {trip} ms", "rate")
-             for work, name in WORKLOADS.items() for trip in ROUND_TRIPS]
-    turns = f"{args.rounds} turns of {args.duration:g} s a side; {args.delayed_rounds} with delay."
-    return f"{table(['64 callers', *SIDES, '× etcd'], rows)}\n\n{describe_run(args)} {turns}"
+             for work, name in WORKLOADS.items() for trip in ROUND_TRIPS if args.delayed_rounds]
+    turns = f"{args.rounds} turns of {args.duration:g} s a side"
+    if args.delayed_rounds:
+        turns += f"; {args.delayed_rounds} with delay"
+    return f"{table(['64 callers', *SIDES, '× etcd'], rows)}\n\n{describe_run(args)} {turns}."
 
 
 def main():

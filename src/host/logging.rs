@@ -14,6 +14,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Subscriber};
 use tracing_journald::{Priority, PriorityMappings};
 use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -33,7 +34,7 @@ const JOURNAL_FIELDS_MAX: usize = 16;
 /// The logging of this process.
 #[derive(Clone)]
 pub struct Logging {
-    level: reload::Handle<LevelFilter, Registry>,
+    level: reload::Handle<Targets, Registry>,
     starting: Arc<AtomicBool>,
 }
 
@@ -95,12 +96,17 @@ impl Logging {
     }
 }
 
-fn level(verbosity: Verbosity) -> LevelFilter {
-    match verbosity {
+fn level(verbosity: Verbosity) -> Targets {
+    let level = match verbosity {
         Verbosity::Normal => LevelFilter::INFO,
         Verbosity::Verbose => LevelFilter::DEBUG,
         Verbosity::VeryVerbose => LevelFilter::TRACE,
-    }
+    };
+
+    // The HTTP/2 library logs dozens of lines for each request.
+    Targets::new()
+        .with_default(level)
+        .with_target("h2", LevelFilter::INFO)
 }
 
 /// The journal's native protocol; none if its socket is not there.

@@ -56,6 +56,14 @@ pub(crate) fn root_cause(error: &hyper::Error) -> &(dyn std::error::Error + 'sta
     cause
 }
 
+/// Adds [`OWN_AGENT`] to a request for administration that names no other agent.
+pub(crate) fn name_own_agent<B>(request: &mut Request<B>) {
+    let path = request.uri().path();
+    if path.starts_with("/v2/") && !path.starts_with("/v2/keys") {
+        request.headers_mut().entry(USER_AGENT).or_insert(OWN_AGENT);
+    }
+}
+
 impl Connection {
     /// Connects to `server`, with TLS if its URL is `https`.
     pub(crate) async fn open(
@@ -108,10 +116,7 @@ impl Connection {
         mut request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, SendError> {
         request.headers_mut().extend(self.headers.clone());
-        let path = request.uri().path();
-        if path.starts_with("/v2/") && !path.starts_with("/v2/keys") {
-            request.headers_mut().entry(USER_AGENT).or_insert(OWN_AGENT);
-        }
+        name_own_agent(&mut request);
         if let Some(origin) = &self.origin
             && let Ok(url) = format!("{origin}{}", request.uri()).parse()
         {

@@ -41,6 +41,11 @@ impl<C: Borrow<Connection>> Pool<C> {
         }
     }
 
+    /// Closes the connections that are too old to be reused.
+    pub(crate) fn close_expired(&self) {
+        drop(self.usable());
+    }
+
     /// Closes all connections.
     pub(crate) fn clear(&self) {
         self.usable().clear();

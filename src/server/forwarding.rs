@@ -10,7 +10,7 @@ use super::proxy::Tracker;
 use crate::cluster::Member;
 use crate::config::{MemberConfig, TlsFiles};
 use crate::http::StandbyPages;
-use crate::http::proxy::ProxyApi;
+use crate::http::proxy::{ProxyApi, ProxyRenewals};
 use crate::net::roles::can_be_client;
 use crate::net::tls::{Acceptor, Connector, Error, Trust};
 
@@ -42,6 +42,7 @@ pub(super) fn start(
             request_bytes: config.etcd3.limits.request_bytes,
             is_standby: true,
             hides_v2: !config.etcd3.has_v2,
+            renewals: ProxyRenewals::default(),
             peer_host: Some(config.peer.advertised.host.clone()),
             policy: standby.policy().clone(),
             upstream: tracker.upstream.clone(),

@@ -189,10 +189,10 @@ async fn fetch(
     request: Request<Full<Bytes>>,
 ) -> io::Result<Response<Bytes>> {
     let cluster = upstream.route.borrow().cluster.clone();
-    let connection = upstream.connect_to_member(member, &cluster).await;
+    let connection = upstream.connect_for(&request, member, &cluster).await;
     let mut connection = connection.map_err(io::Error::other)?;
     let response = connection.fetch(request).await?;
-    upstream.release(connection);
+    upstream.dialer.release(connection);
     Ok(response)
 }
 

@@ -2,6 +2,7 @@
 
 pub(super) mod console;
 pub(super) mod health;
+pub(super) mod host_poll;
 pub(super) mod metrics;
 pub(super) mod monitoring;
 pub(super) mod observed;

@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use futures_util::{StreamExt, stream};
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue, TE, VIA};
 use hyper::http::request::Parts;
@@ -15,8 +15,8 @@ use tonic::Status;
 use super::ProxyApi;
 use super::channels::Channel;
 use super::forward::{HEAD_TIMEOUTS, describe_failure};
-use super::upstream::{SendError, Upstream};
-use crate::cluster::Address;
+use super::messages::SendError;
+use super::upstream::Upstream;
 use crate::fleet::history::CLAIM_HEADER;
 use crate::grpc::{Format, Handler, Method, require_known_service, to_frame, to_health};
 use crate::http::Source;
@@ -36,6 +36,12 @@ const METADATA: [&str; 7] = [
     "grpc-timeout",
     "grpc-metadata-token",
     "grpc-metadata-hasleader",
+];
+
+/// The streams that clients open again by themselves. All other calls postpone a planned change of the member.
+const RESUMABLE: [&str; 2] = [
+    "/etcdserverpb.Watch/Watch",
+    "/etcdserverpb.Lease/LeaseKeepAlive",
 ];
 
 impl ProxyApi {
@@ -72,18 +78,26 @@ impl ProxyApi {
                 "this proxy is read-only (-proxy readonly)",
             ));
         }
-        let (upstream, mut requests, mut reasons) = (&self.upstream, Some(requests), Vec::new());
+
+        let upstream = &self.upstream;
+        let running = Arc::clone(&upstream.requests).read_owned().await;
+        let mut requests = Some(requests);
+        let mut reasons = Vec::new();
         let as_host = self.acts_as_host(source, &head.headers);
         let route = upstream.route.borrow().clone();
+
         for member in route.members {
-            let channel = match open_channel(upstream, &member, &route.cluster).await {
+            let channel = match upstream.connect_for_call(&member, &route.cluster).await {
                 Ok(channel) => channel,
                 Err(error) => {
                     reasons.push((member, error));
                     continue;
                 }
             };
-            upstream.prefer(&member);
+            if !reasons.is_empty() {
+                upstream.fail_over_to(&member);
+            }
+
             let sent = requests
                 .take()
                 .unwrap_or_else(|| Payload::One(single.clone()));
@@ -92,13 +106,15 @@ impl ProxyApi {
                 let timeout = tokio::time::sleep(upstream.time_limit * HEAD_TIMEOUTS);
                 tokio::select! {
                     () = upstream.given_up(&member) => "it failed a health check",
+                    () = channel.lost() => "the connection was lost",
                     () = timeout, if !method.is_long_lived() => "timeout",
                 }
             };
             let result = tokio::select! {
-                result = exchange(upstream, channel, method, format, (head, as_host), sent) => result,
+                result = exchange(upstream, channel.clone(), method, format, (head, as_host), sent) => result,
                 reason = given_up => Err(SendError::Unknown(reason.to_owned())),
             };
+
             match result {
                 Ok(Ok(Payload::One(list)))
                     if method.path == "/etcdserverpb.Cluster/MemberList" && !self.is_standby =>
@@ -115,6 +131,12 @@ impl ProxyApi {
                     return remove_member_id(format, &status);
                 }
                 Ok(Ok(Payload::One(response))) => return to_frame(&response).map(Payload::One),
+                Ok(Ok(Payload::Many(responses))) if !RESUMABLE.contains(&method.path) => {
+                    let holding = responses.inspect(move |_| {
+                        let _held_by_the_stream = &running;
+                    });
+                    return Ok(Payload::Many(StreamExt::boxed(holding)));
+                }
                 // The code with which a client may repeat the call at another endpoint.
                 Ok(Err(status))
                     if self.is_standby
@@ -214,10 +236,9 @@ async fn exchange(
                 .map(Frame::data)
                 .inspect_err(|status| drop(noted.set(status.clone())))
         });
-    let mut request = Request::new(StreamBody::new(frames.boxed()));
+    let mut request = Request::new(StreamBody::new(frames).boxed_unsync());
     *request.method_mut() = hyper::Method::POST;
-    let uri = Uri::try_from(format!("{}{}", channel.member.url(), method.path));
-    *request.uri_mut() = uri.map_err(|error| SendError::Unsent(error.to_string()))?;
+    *request.uri_mut() = Uri::from_static(method.path);
     let headers = request.headers_mut();
     headers.insert(CONTENT_TYPE, grpc::content_type(format));
     headers.insert(TE, HeaderValue::from_static("trailers"));
@@ -228,13 +249,12 @@ async fn exchange(
             headers.insert(name, value.clone());
         }
     }
-    let response = channel.sender.clone().try_send_request(request).await;
+
+    let response = channel.send(request).await;
     if let Some(status) = malformed.get() {
         return Ok(Err(status.clone()));
     }
-    let response = response.map_err(|mut error| {
-        SendError::from_http(error.take_message().is_none(), &error.into_error())
-    })?;
+    let response = response?;
     if let Some(Err(status)) = read_status(response.headers()) {
         return Ok(Err(status));
     }
@@ -253,34 +273,12 @@ async fn exchange(
             let next = tokio::select! {
                 biased;
                 next = reader.next() => next?.and_then(|response| to_frame(&response)),
-                () = upstream.abandoned(&channel.member) => Err(Status::unavailable("the proxy has changed to another member")),
+                () = channel.lost() => Err(Status::unavailable("the proxy has lost its connection to the member")),
+                _ = upstream.abandoned(&channel.member) => Err(Status::unavailable("the proxy has changed to another member")),
             };
             let next = next.map_err(|status| malformed.get().cloned().unwrap_or(status));
             Some((next, (reader, upstream, channel, malformed, responding)))
         },
     );
     Ok(Ok(Payload::Many(responses.boxed())))
-}
-
-/// Returns a connection to `member` with capacity for a call.
-async fn open_channel(
-    upstream: &Upstream,
-    member: &Address,
-    cluster: &str,
-) -> Result<Arc<Channel>, SendError> {
-    if let Some(channel) = upstream.channels.find(member) {
-        return Ok(channel);
-    }
-    // A response in HTTP/1 shows that it is a running member of this cluster.
-    upstream.release(upstream.connect_to_member(member, cluster).await?);
-    let unsent = |error: &dyn std::fmt::Display| SendError::Unsent(error.to_string());
-    let stream = upstream
-        .open(member)
-        .await
-        .map_err(|error| unsent(&error))?;
-    let channel = upstream
-        .channels
-        .add(member, stream, upstream.time_limit)
-        .await;
-    channel.map_err(|error| unsent(&error))
 }

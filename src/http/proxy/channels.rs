@@ -1,85 +1,184 @@
-//! The connections of HTTP/2 from a proxy to members.
+//! A connection of HTTP/2 from a proxy to a member, which the requests of both APIs share.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use http_body_util::StreamBody;
-use hyper::Request;
-use hyper::body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper::header::HOST;
+use hyper::{Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use tokio::sync::{Notify, watch};
+use tonic::Status;
 
+use super::messages::{SendError, make_get, read_short};
 use crate::cluster::Address;
-use crate::grpc::Messages;
-use crate::net::Stream;
+use crate::net::{Duplex, http};
 
-/// The open calls on one connection to a member; with more, another connection is opened.
-const CALLS_MAX: usize = 1000;
+/// The open requests on one connection; with more, another connection is opened. Members allow four times as many.
+const REQUESTS_MAX: usize = 1000;
 
-/// The bytes that a member may send to one call before its client reads them.
+/// The bytes that a member may send for one request before its client reads them.
 const STREAM_WINDOW: u32 = 256 << 10;
 
-/// The window of a connection, which is large enough for all calls: a slow client must not stall the others.
+/// The window of a connection, which is large enough for all requests: a slow client must not stall the others.
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
-/// The open connections.
-#[derive(Default)]
-pub(super) struct Channels(Mutex<Vec<Arc<Channel>>>);
+/// The body of a plain request, or of a gRPC call.
+type RequestBody = UnsyncBoxBody<Bytes, Status>;
 
-/// A connection. Each of its calls holds a reference.
+/// A connection. Each of its requests holds a reference.
 pub(super) struct Channel {
     pub(super) member: Address,
-    pub(super) sender: SendRequest<StreamBody<Messages<Frame<Bytes>>>>,
+    /// The cluster id that the member has named.
+    pub(super) cluster: String,
+    sender: SendRequest<RequestBody>,
+    state: watch::Sender<State>,
 }
 
-impl Channels {
-    /// Returns a connection to `member` that has capacity for a call.
-    pub(super) fn find(&self, member: &Address) -> Option<Arc<Channel>> {
-        let mut channels = self.lock();
-        channels.retain(|channel| !channel.sender.is_closed());
-        let has_capacity = |channel: &&Arc<Channel>| {
-            channel.member == *member && Arc::strong_count(channel) <= CALLS_MAX
-        };
-        channels.iter().find(has_capacity).cloned()
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Open,
+    /// A response is overdue. New requests wait until the member responds again, so that none goes to a frozen process.
+    Silent,
+    /// The member responds on a new connection, but not on this one. Its requests fail.
+    Lost,
+}
 
+impl Channel {
     /// Starts HTTP/2 on a stream to `member`. The connection ends if pings go unanswered for some multiples of `time_limit`.
-    pub(super) async fn add(
-        &self,
+    pub(super) async fn start(
         member: &Address,
-        stream: Stream,
+        stream: Box<dyn Duplex>,
         time_limit: Duration,
-    ) -> io::Result<Arc<Channel>> {
-        let (mut sender, driver) = Builder::new(TokioExecutor::new())
+        on_close: Arc<Notify>,
+    ) -> io::Result<Self> {
+        let (sender, driver) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(time_limit * 2)
             .keep_alive_timeout(time_limit * 4)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
+            // Late events for cancelled watches count as such errors, and must not end the other watches.
+            .max_local_error_reset_streams(None)
             .handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;
-        tokio::spawn(driver);
-        // The handshake waits for nothing. A member that stops before it has responded closes the connection without a GOAWAY.
-        let probe = Request::get(format!("{}/version", member.url()));
-        let probe = probe.body(StreamBody::new(stream::empty().boxed()));
-        let response = sender.send_request(probe.map_err(io::Error::other)?);
-        (tokio::time::timeout(time_limit, response).await?).map_err(io::Error::other)?;
-        // Concurrent calls have opened connections too: the first one stays.
-        Ok(self.find(member).unwrap_or_else(|| {
-            let channel = Arc::new(Channel {
-                member: member.clone(),
-                sender,
-            });
-            self.lock().push(channel.clone());
-            channel
-        }))
+
+        tokio::spawn(async move {
+            let _ = driver.await;
+            on_close.notify_one();
+        });
+        Ok(Self {
+            member: member.clone(),
+            cluster: String::new(),
+            sender,
+            state: watch::Sender::new(State::Open),
+        })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<Channel>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns whether it takes another request.
+    pub(super) fn is_ready(self: &Arc<Self>) -> bool {
+        *self.state.borrow() == State::Open && Arc::strong_count(self) <= REQUESTS_MAX
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        *self.state.borrow() == State::Silent
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.sender.is_closed() || *self.state.borrow() == State::Lost
+    }
+
+    /// Sends a request whose URI is a path, and waits for the head of the response.
+    pub(super) async fn send(
+        &self,
+        mut request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, SendError> {
+        let origin = if self.member.is_socket() {
+            "http://localhost".to_owned()
+        } else {
+            self.member.without_zone().url()
+        };
+        let uri = Uri::try_from(format!("{origin}{}", request.uri()));
+        *request.uri_mut() = uri.map_err(|error| SendError::Unsent(error.to_string()))?;
+
+        let response = self.sender.clone().try_send_request(request).await;
+        response.map_err(|mut error| {
+            let is_sent = error.take_message().is_none();
+            SendError::from_http(is_sent, &error.into_error())
+        })
+    }
+
+    /// Sends a request that is not a gRPC call.
+    pub(super) async fn send_plain(
+        &self,
+        mut request: Request<Full<Bytes>>,
+    ) -> Result<Response<Incoming>, SendError> {
+        request.headers_mut().remove(HOST);
+        http::name_own_agent(&mut request);
+
+        let request = request.map(|body| body.map_err(|never| match never {}).boxed_unsync());
+        self.send(request).await
+    }
+
+    /// Fetches `/version`, without a timeout.
+    pub(super) async fn probe(&self) -> io::Result<Response<Bytes>> {
+        let response = self.send_plain(make_get("/version")).await;
+        read_short(response.map_err(io::Error::other)?).await
+    }
+
+    /// Keeps new requests away until the member responds again.
+    pub(super) fn mark_silent(self: &Arc<Self>) {
+        if !self.change_state(State::Open, State::Silent) {
+            return;
+        }
+
+        let channel = Arc::clone(self);
+        tokio::spawn(async move {
+            tokio::select! {
+                () = channel.lost() => {}
+                response = channel.probe() => {
+                    if response.is_ok() {
+                        channel.change_state(State::Silent, State::Open);
+                    }
+                }
+            }
+        });
+    }
+
+    /// Fails its requests if it is still silent.
+    pub(super) fn give_up(&self) {
+        self.change_state(State::Silent, State::Lost);
+    }
+
+    /// Waits until it is no longer silent.
+    pub(super) async fn recovered(&self) {
+        self.wait_for(State::Open).await;
+    }
+
+    /// Waits until it is given up.
+    pub(super) async fn lost(&self) {
+        self.wait_for(State::Lost).await;
+    }
+
+    async fn wait_for(&self, wanted: State) {
+        let mut state = self.state.subscribe();
+        let _ = state.wait_for(|state| *state == wanted).await;
+    }
+
+    /// Returns whether the state was `from`.
+    fn change_state(&self, from: State, to: State) -> bool {
+        self.state.send_if_modified(|state| {
+            let applies = *state == from;
+            if applies {
+                *state = to;
+            }
+            applies
+        })
     }
 }

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::stream;
 use http_body_util::{BodyExt, Full};
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use hyper::header::{CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue, VIA};
 use hyper::{HeaderMap, Method, Request, Response, Uri};
 use tokio::time::timeout;
 
-use super::upstream::{Connection, SendError, Upstream, describe};
+use super::connection::Connection;
+use super::messages::SendError;
+use super::relay::{Relay, is_watch, make_continuation};
+use super::upstream::Upstream;
 use crate::cluster::Address;
 use crate::http::auth::caller::{FROM_SOCKET, VIA_PROXY};
 use crate::http::auth::enrolled::AS_HOST;
@@ -19,6 +21,7 @@ use crate::http::reply::{self, Reply};
 use crate::http::v2::about::with_target;
 use crate::http::v2::params::Rejection;
 use crate::membership::client::list_reasons;
+use crate::net::http::root_cause;
 
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
 
@@ -85,12 +88,25 @@ fn remove_hop_headers(headers: &mut HeaderMap) {
 
 /// Sends the request to the first member that takes it.
 pub(super) async fn forward(upstream: &Arc<Upstream>, request: &Request<Full<Bytes>>) -> Reply {
+    let _running = upstream.requests.read().await;
     let route = upstream.route.borrow().clone();
     let mut reasons = Vec::new();
+
     for member in route.members {
-        match attempt(upstream, &route.cluster, &member, request).await {
+        let connection = match upstream.connect_for(request, &member, &route.cluster).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                reasons.push((member, error));
+                continue;
+            }
+        };
+        if !reasons.is_empty() {
+            upstream.fail_over_to(&member);
+        }
+
+        match attempt(upstream, connection, &member, request).await {
             Ok(reply) => return reply,
-            Err(SendError::Unknown(reason)) if !is_read(request.method()) => {
+            Err(reason) if reason.may_be_applied() && !is_read(request.method()) => {
                 return reply::not_forwarded(format!(
                     "the proxy has no response from {member} ({reason}); a write may still be applied"
                 ));
@@ -115,13 +131,13 @@ pub(super) fn describe_failure(
 
 async fn attempt(
     upstream: &Arc<Upstream>,
-    cluster: &str,
+    connection: Connection,
     member: &Address,
     request: &Request<Full<Bytes>>,
 ) -> Result<Reply, SendError> {
-    let connection = upstream.connect_to_member(member, cluster).await?;
-    upstream.prefer(member);
+    let lost = connection.lost();
     tokio::select! {
+        () = lost => Err(SendError::Unknown("the connection was lost".to_owned())),
         reply = exchange(upstream, connection, member, request) => reply,
         () = upstream.given_up(member) => Err(SendError::Unknown("it failed a health check".to_owned())),
     }
@@ -142,48 +158,23 @@ async fn exchange(
         .map_err(|_| SendError::Unknown("timeout".to_owned()))??
         .into_parts();
     remove_hop_headers(&mut head.headers);
+
     if content.size_hint().exact().is_none() && is_watch(request) {
-        let events = relay_events(upstream.clone(), member.clone(), connection, content);
-        return Ok(Response::from_parts(head, events));
+        let relay = Relay {
+            upstream: Arc::clone(upstream),
+            member: member.clone(),
+            connection,
+            events: content,
+            continuation: make_continuation(request, &head.headers),
+        };
+        return Ok(Response::from_parts(head, relay.into_body()));
     }
+
     // Read to its end first, so that a truncated listing or backup never looks complete.
     let content = content
         .collect()
         .await
-        .map_err(|error| SendError::Unknown(describe(&error)))?;
-    upstream.release(connection);
+        .map_err(|error| SendError::Unknown(root_cause(&error).to_string()))?;
+    upstream.dialer.release(connection);
     Ok(Response::from_parts(head, Body::whole(content.to_bytes())))
-}
-
-fn is_watch<B>(request: &Request<B>) -> bool {
-    let mut query = form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes());
-    request.method() == Method::GET && query.any(|(name, value)| name == "wait" && value != "false")
-}
-
-/// Relays a watch. If the member fails, it ends as when a member stops, and the client resumes at its next index.
-fn relay_events(
-    upstream: Arc<Upstream>,
-    member: Address,
-    connection: Connection,
-    events: Incoming,
-) -> Body {
-    let state = (upstream, member, connection, events);
-    Body::stream(Box::pin(stream::unfold(
-        state,
-        |(upstream, member, connection, mut events)| async move {
-            let frame = tokio::select! {
-                biased;
-                frame = events.frame() => frame,
-                () = upstream.abandoned(&member) => return None,
-            };
-            let Some(frame) = frame else {
-                upstream.release(connection);
-                return None;
-            };
-            Some((
-                frame.ok()?.into_data().ok()?,
-                (upstream, member, connection, events),
-            ))
-        },
-    )))
 }

@@ -2,7 +2,13 @@
 
 mod calls;
 mod channels;
+mod connection;
+mod dialer;
 mod forward;
+mod liveness;
+mod messages;
+mod relay;
+mod renewals;
 mod upstream;
 
 use std::sync::Arc;
@@ -24,9 +30,15 @@ use super::v2::history::HistoryRoute;
 use super::v2::params::Rejection;
 use super::v2::records::{self, RecordRoute};
 use super::{ConnectionPolicy, Source};
+use crate::fleet::history::ChangeRefusal;
+use crate::fleet::hook_keys::HOOK_KEYS_PATH;
+use crate::net::liveness::LIVENESS_TARGET;
+pub(crate) use connection::Connection;
 use forward::{forward, is_read, rewrite};
+pub(crate) use messages::make_get;
 pub(crate) use own_host::mark_instance;
-pub(crate) use upstream::{Route, Upstream};
+pub(crate) use renewals::ProxyRenewals;
+pub(crate) use upstream::{Departure, Quorum, Route, Upstream};
 
 /// The endpoints of a proxy.
 pub(crate) struct ProxyApi {
@@ -44,6 +56,7 @@ pub(crate) struct ProxyApi {
     pub(crate) hides_v2: bool,
     pub(crate) policy: ConnectionPolicy,
     pub(crate) upstream: Arc<Upstream>,
+    pub(crate) renewals: ProxyRenewals,
 }
 
 impl ProxyApi {
@@ -89,7 +102,30 @@ impl ProxyApi {
             ))
         );
         let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own());
+        let is_own_renewal = route == Some(route::Route::OwnRenewal)
+            && own_host::is_local(source, request.headers());
         let is_diff = route == Some(route::Route::History(HistoryRoute::Diff));
+
+        if forwards
+            && path == HOOK_KEYS_PATH
+            && let Some(member) = self.upstream.find_unverified_member()
+        {
+            let leg = format!("{} reaches {member} without verified TLS", self.name);
+            return Ok(reply::refused_history(ChangeRefusal::Unverified(leg)));
+        }
+
+        let is_liveness_check = request
+            .uri()
+            .path_and_query()
+            .is_some_and(|target| target == LIVENESS_TARGET);
+        if forwards
+            && reads
+            && is_liveness_check
+            && let Some(reply) = liveness::respond(&self.upstream).await
+        {
+            return Ok(reply);
+        }
+
         Ok(match route {
             Some(route::Route::Monitoring(endpoint)) if reads => {
                 self.monitor(endpoint, request).await
@@ -129,6 +165,9 @@ impl ProxyApi {
                         request.headers(),
                         rewritten.headers_mut(),
                     );
+                }
+                if is_own_renewal {
+                    return Ok(Box::pin(self.renewals.renew(&self.upstream, rewritten)).await);
                 }
                 forward(&self.upstream, &rewritten).await
             }

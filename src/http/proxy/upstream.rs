@@ -1,36 +1,32 @@
-//! The members behind a proxy: the route to them, and pooled connections.
+//! The members behind a proxy, and the route to them.
 
-use std::borrow::Borrow;
-use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::{Request, Response};
+use http_body_util::Full;
+use hyper::Request;
+use hyper::body::Body as _;
 use tokio::net::lookup_host;
-use tokio::sync::watch;
+use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::timeout;
 
-use super::channels::Channels;
+use super::channels::Channel;
+use super::connection::Connection;
+use super::dialer::Dialer;
+use super::messages::SendError;
 use crate::cluster::Address;
-use crate::http::auth::caller::VIA_PROXY;
-use crate::http::http1::stop_notice::STOP_NOTICE;
-use crate::membership::enrolment::Verdict;
-use crate::net::pool::Pool;
 use crate::net::tls::Connector;
-use crate::net::{ConnectOptions, ProxyRule, Stream, connect, http};
-use crate::transport::http::ANSWER_BYTES_MAX;
 
-/// The number of idle connections that are kept; further ones are closed.
-const IDLE_MAX: usize = 64;
+/// The longest request on a shared connection. A longer one would delay the others, and a member may close the connection
+/// to refuse it.
+const SHARED_HEAD_BYTES_MAX: usize = 8 << 10;
+const SHARED_BODY_BYTES_MAX: u64 = 256 << 10;
 
-/// The time after which an idle connection is not reused: the member might close it just as a write is sent.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(10);
-
-/// The idle time before a TCP keepalive probe.
-const KEEPALIVE: Duration = Duration::from_secs(15);
+/// The bytes that HTTP/2 counts for a header beside its name and value.
+const HEADER_OVERHEAD: usize = 32;
 
 /// The destination of requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,52 +35,70 @@ pub(crate) struct Route {
     pub(crate) cluster: String,
     /// The client addresses. All requests go to the first while it works, so that callers read their own writes.
     pub(crate) members: Vec<Address>,
+    /// A number that changes with the members' URLs and CAs; none at a member before 0.4.0.
+    pub(crate) members_digest: Option<u64>,
     /// The reason for which requests are expected to fail.
     pub(crate) fault: Option<String>,
 }
 
-/// A failed request.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
-    /// The member has not received it, or has declined it because it stops.
-    #[error("{0}")]
-    Unsent(String),
-    /// The member may have carried it out.
-    #[error("{0}")]
-    Unknown(String),
+/// A member's confirmation that it has a quorum.
+#[derive(Clone, Copy)]
+pub(crate) struct Quorum {
+    pub(crate) confirmed: Instant,
+    /// The index of its store.
+    pub(crate) index: u64,
 }
 
-/// A connection to a host, with the cluster id that the host named on it.
-pub(crate) struct Connection {
-    http: http::Connection,
-    pub(crate) cluster: String,
-    time_limit: Duration,
+/// The reason for which the proxy has left a member.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Departure {
+    Failure,
+    /// The member works, and the proxy spreads the load.
+    Planned,
 }
 
 /// The state shared by all requests of a proxy.
 pub(crate) struct Upstream {
     pub(crate) route: watch::Sender<Route>,
-    tls: Connector,
+    /// The last confirmation; none if the member in use gives none.
+    pub(crate) quorum: watch::Sender<Option<Quorum>>,
+    pub(crate) dialer: Arc<Dialer>,
+    /// Held for reading by each request that a change of the member could fail, and for writing during a planned change.
+    pub(crate) requests: Arc<RwLock<()>>,
+    /// Notified when a connection ends or a request fails over, so that the route is checked early.
+    pub(crate) disturbed: Arc<Notify>,
     /// The timeout for connecting, and for requests that a member serves without the cluster.
-    pub(super) time_limit: Duration,
-    pool: Pool<Connection>,
-    pub(super) channels: Channels,
+    pub(crate) time_limit: Duration,
+    /// Whether the last change of the route was planned. The lock of `route` orders all access.
+    was_planned: AtomicBool,
 }
 
 impl Upstream {
     pub(crate) fn new(route: Route, tls: Connector, time_limit: Duration) -> Self {
+        let disturbed = Arc::new(Notify::new());
         Self {
             route: watch::Sender::new(route),
-            tls,
+            quorum: watch::Sender::new(None),
+            dialer: Dialer::new(tls, time_limit, Arc::clone(&disturbed)),
+            requests: Arc::default(),
+            disturbed,
             time_limit,
-            pool: Pool::new(IDLE_MAX, IDLE_TIME_MAX),
-            channels: Channels::default(),
+            was_planned: AtomicBool::new(false),
         }
     }
 
     /// Returns whether the proxy connects with managed TLS: with the key of an enrolled host, or as a standby.
     pub(crate) fn is_managed(&self) -> bool {
-        self.tls.is_required
+        self.dialer.tls.is_required
+    }
+
+    /// Returns a member that the proxy would use without verifying its identity.
+    pub(super) fn find_unverified_member(&self) -> Option<Address> {
+        let route = self.route.borrow();
+        let mut members = route.members.iter();
+        members
+            .find(|member| !self.dialer.tls.is_verifying(member))
+            .cloned()
     }
 
     /// Returns the address from which this host reaches the members. It does not depend on which of them are up.
@@ -113,58 +127,47 @@ impl Upstream {
         None
     }
 
-    /// Returns a pooled or a new connection. A new one has served a request, so that no write is sent to a frozen process,
-    /// a standby, or a member that rejects the certificate after the handshake.
-    pub(crate) async fn connect(&self, address: &Address) -> io::Result<Connection> {
-        if let Some(connection) = self.pool.take(address) {
-            return Ok(connection);
-        }
-        let opening =
-            http::Connection::open(address, &self.tls, &ProxyRule::Direct, self.options());
-        let mut connection = Connection {
-            http: timeout(self.time_limit, opening).await??,
-            cluster: String::new(),
-            time_limit: self.time_limit,
-        };
-        let response = connection.get("/version").await?;
-        if response.status().is_client_error()
-            && let Ok(Verdict {
-                message: Some(why), ..
-            }) = serde_json::from_slice(response.body())
-        {
-            return Err(io::Error::other(why));
-        }
-        let id = response
-            .headers()
-            .get("x-etcd-cluster-id")
-            .and_then(|id| id.to_str().ok());
-        let id = id.filter(|_| response.status().is_success());
-        connection.cluster = id
-            .ok_or_else(|| io::Error::other("it is not a member of a cluster"))?
-            .to_owned();
-        Ok(connection)
-    }
-
-    /// Returns a connection as [`Upstream::connect`] does, if the host is a member of `cluster`.
-    pub(crate) async fn connect_to_member(
+    /// Returns a connection for a plain request, if the host is a member of `cluster`.
+    pub(crate) async fn connect_for(
         &self,
+        request: &Request<Full<Bytes>>,
         member: &Address,
         cluster: &str,
     ) -> Result<Connection, SendError> {
-        let connection = self.connect(member).await;
+        let connection = if can_share(request) {
+            self.dialer.connect(member).await
+        } else {
+            self.dialer.connect_exclusively(member).await
+        };
+
         let connection = connection.map_err(|error| SendError::Unsent(error.to_string()))?;
-        if connection.cluster != cluster {
-            return Err(SendError::Unsent(format!(
-                "it belongs to cluster {}",
-                connection.cluster
-            )));
-        }
+        check_cluster(connection.cluster(), cluster)?;
         Ok(connection)
+    }
+
+    /// Returns a connection for a gRPC call, if the host is a member of `cluster`.
+    pub(super) async fn connect_for_call(
+        &self,
+        member: &Address,
+        cluster: &str,
+    ) -> Result<Arc<Channel>, SendError> {
+        let channel = self.dialer.share(member).await;
+        let channel = channel.map_err(|error| SendError::Unsent(error.to_string()))?;
+        let channel =
+            channel.ok_or_else(|| SendError::Unsent("it does not serve HTTP/2".to_owned()))?;
+
+        check_cluster(&channel.cluster, cluster)?;
+        Ok(channel)
     }
 
     /// Puts the expiry of this host's certificate, if it has passed, before the reasons for a failure.
     pub(crate) fn name_expiry(&self, reasons: String) -> String {
-        match self.tls.expiry().filter(|expiry| expiry.has_passed()) {
+        match self
+            .dialer
+            .tls
+            .expiry()
+            .filter(|expiry| expiry.has_passed())
+        {
             Some(expiry) => format!(
                 "{}: renew it, and restart etcd on the proxy's host; {reasons}",
                 expiry.describe()
@@ -173,42 +176,42 @@ impl Upstream {
         }
     }
 
-    /// Opens a byte stream to a host.
-    pub(super) async fn open(&self, address: &Address) -> io::Result<Stream> {
-        Ok(timeout(self.time_limit, connect(address, &self.tls, self.options())).await??)
+    /// Replaces the route. `departure` matters only if that changes the member in use.
+    pub(crate) fn set_route(&self, new: Route, departure: Departure) {
+        self.route.send_modify(|route| {
+            *route = new;
+            self.was_planned
+                .store(departure == Departure::Planned, Ordering::Relaxed);
+        });
     }
 
-    fn options(&self) -> ConnectOptions {
-        ConnectOptions {
-            timeout: self.time_limit,
-            keepalive: Some(KEEPALIVE),
-        }
-    }
-
-    /// Returns a connection to the pool after its response was read to the end.
-    pub(crate) fn release(&self, connection: Connection) {
-        self.pool.release(connection);
-    }
-
-    /// Sends further requests to `member` first.
-    pub(super) fn prefer(&self, member: &Address) {
+    /// Sends further requests to `member` first, because those before it have failed.
+    pub(super) fn fail_over_to(&self, member: &Address) {
         self.route.send_if_modified(|route| {
-            let position = route
-                .members
-                .iter()
-                .position(|one| one == member)
-                .unwrap_or(0);
+            let position = route.members.iter().position(|other| other == member);
+            let Some(position @ 1..) = position else {
+                return false;
+            };
+
             route.members.rotate_left(position);
-            position != 0
+            self.was_planned.store(false, Ordering::Relaxed);
+            self.disturbed.notify_one();
+            true
         });
     }
 
     /// Waits until `member` was given up for another.
-    pub(super) async fn abandoned(&self, member: &Address) {
+    pub(super) async fn abandoned(&self, member: &Address) -> Departure {
         let mut route = self.route.subscribe();
-        let _ = route
+        let _locked = route
             .wait_for(|route| route.members.first() != Some(member))
             .await;
+
+        if self.was_planned.load(Ordering::Relaxed) {
+            Departure::Planned
+        } else {
+            Departure::Failure
+        }
     }
 
     /// Waits until a request to `member` has no more prospect of a response.
@@ -219,86 +222,24 @@ impl Upstream {
     }
 }
 
-impl SendError {
-    /// Describes a failure of HTTP.
-    pub(super) fn from_http(is_sent: bool, error: &hyper::Error) -> Self {
-        // A graceful GOAWAY fails only the calls that the member has not started.
-        let cause = http::root_cause(error).downcast_ref::<h2::Error>();
-        let is_declined = cause.is_some_and(|cause| {
-            cause.is_go_away() && cause.is_remote() && cause.reason() == Some(h2::Reason::NO_ERROR)
-        });
-        let may_be_applied = is_sent && !is_declined;
-        let kind = if may_be_applied {
-            Self::Unknown
-        } else {
-            Self::Unsent
-        };
-        kind(describe(error))
+fn can_share(request: &Request<Full<Bytes>>) -> bool {
+    let target = request.uri().path_and_query();
+    let mut head_bytes = target.map_or(0, |target| target.as_str().len());
+    head_bytes += request.method().as_str().len();
+    for (name, value) in request.headers() {
+        head_bytes += name.as_str().len() + value.len() + HEADER_OVERHEAD;
     }
+
+    // HTTP/2 has other rules for these two forms.
+    let is_ordinary =
+        request.uri().path().starts_with('/') && request.method() != hyper::Method::CONNECT;
+    let body_bytes = request.body().size_hint().lower();
+    is_ordinary && head_bytes <= SHARED_HEAD_BYTES_MAX && body_bytes <= SHARED_BODY_BYTES_MAX
 }
 
-impl Borrow<http::Connection> for Connection {
-    fn borrow(&self) -> &http::Connection {
-        &self.http
+fn check_cluster(found: &str, wanted: &str) -> Result<(), SendError> {
+    if found != wanted {
+        return Err(SendError::Unsent(format!("it belongs to cluster {found}")));
     }
-}
-
-impl Connection {
-    /// Sends a request once and waits for the head of the response.
-    pub(super) async fn send(
-        &mut self,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Response<Incoming>, SendError> {
-        Self::accept(self.http.send(request).await)
-    }
-
-    fn accept(
-        sent: Result<Response<Incoming>, http::SendError>,
-    ) -> Result<Response<Incoming>, SendError> {
-        let response =
-            sent.map_err(|failed| SendError::from_http(failed.is_sent, &failed.error))?;
-        if response.headers().contains_key(STOP_NOTICE.0) {
-            return Err(SendError::Unsent("it is stopping".to_owned()));
-        }
-        Ok(response)
-    }
-
-    /// Fetches a short response for the proxy itself, and asks for a notice when the host stops.
-    pub(crate) async fn get(&mut self, path: &'static str) -> io::Result<Response<Bytes>> {
-        let mut request = Request::default();
-        *request.uri_mut() = hyper::Uri::from_static(path);
-        request.headers_mut().insert(hyper::header::VIA, VIA_PROXY);
-        request.headers_mut().extend([STOP_NOTICE]);
-        self.fetch(request).await
-    }
-
-    /// Sends a request of the proxy itself, and reads its short response. One that is not HTTP is
-    /// [`io::ErrorKind::InvalidData`], as a failed TLS handshake is.
-    pub(crate) async fn fetch(
-        &mut self,
-        request: Request<Full<Bytes>>,
-    ) -> io::Result<Response<Bytes>> {
-        let fetched = timeout(self.time_limit, async {
-            let sent = self.http.send(request).await;
-            let kind = match &sent {
-                Err(failed) if failed.error.is_parse() => io::ErrorKind::InvalidData,
-                Ok(_) | Err(_) => io::ErrorKind::Other,
-            };
-            let (head, body) = Self::accept(sent)
-                .map_err(|error| io::Error::new(kind, error))?
-                .into_parts();
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(io::Error::other)?;
-            Ok(Response::from_parts(head, body.to_bytes()))
-        });
-        fetched.await.map_err(io::Error::from)?
-    }
-}
-
-pub(super) fn describe(error: &hyper::Error) -> String {
-    if error.is_parse() {
-        return "the response is not HTTP (if the port uses TLS, set the -peer-* TLS files)"
-            .to_owned();
-    }
-    http::root_cause(error).to_string()
+    Ok(())
 }

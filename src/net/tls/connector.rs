@@ -19,6 +19,7 @@ use super::files::{
     read_expiry, to_issuers,
 };
 use super::{Error, Prepared, protocols, with_timeout};
+use crate::cluster::Address;
 use crate::config::{TlsFiles, TlsPolicy};
 use crate::net::dated::Dated;
 use crate::net::generated::{self, AnyCertificate};
@@ -48,6 +49,7 @@ struct Connecting {
     servers: Arc<dyn ServerCertVerifier>,
     /// The expiry of its own certificate.
     expiry: Option<Arc<Expiry>>,
+    accepts_any_server: bool,
 }
 
 /// The CA certificates for verifying servers.
@@ -92,6 +94,7 @@ impl Connector {
             connector,
             servers,
             expiry: None,
+            accepts_any_server: false,
         });
         Ok(())
     }
@@ -295,7 +298,24 @@ impl Connector {
         self.adjust(|config| {
             let verifier = Arc::new(AnyCertificate(config.crypto_provider().clone()));
             config.dangerous().set_certificate_verifier(verifier);
-        })
+        })?;
+
+        if let Some(mut current) = self.current() {
+            current.accepts_any_server = true;
+            self.replace(current);
+        }
+        Ok(())
+    }
+
+    /// Returns whether a connection to this address proves which server responds. Plain TCP does not, even on loopback.
+    pub(crate) fn is_verifying(&self, server: &Address) -> bool {
+        let accepts_any_server = match self.current() {
+            Some(current) => current.accepts_any_server,
+            None => self.policy.is_generated,
+        };
+        let uses_tls = server.tls || self.is_required;
+
+        server.is_socket() || uses_tls && !accepts_any_server
     }
 
     pub(super) fn adjust(&self, change: impl FnOnce(&mut ClientConfig)) -> Result<(), Error> {
@@ -350,6 +370,7 @@ fn connector(
         connector,
         servers,
         expiry,
+        accepts_any_server: policy.is_generated,
     })
 }
 

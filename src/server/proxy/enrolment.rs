@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::Request;
+use hyper::{Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -14,6 +16,7 @@ use tracing::{info, warn};
 
 use super::tracker::list_registered;
 use crate::access::hosts::check_name;
+use crate::backoff::jitter;
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::Address;
 use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
@@ -21,11 +24,10 @@ use crate::cluster::secret::Secret;
 use crate::config::MemberConfig;
 use crate::host::Failure;
 use crate::host::log_limit::RepeatFilter;
-use crate::http::proxy::Route;
+use crate::http::proxy::{Route, Upstream};
 use crate::membership::enrolment::{CheckIn, ENROLMENT_PATH, Verdict};
 use crate::net::http::Connection;
 use crate::net::managed::{Ca, HostKey};
-use crate::net::pool::Pool;
 use crate::net::tls::{self, Connector};
 use crate::net::{ConnectError, ConnectOptions, ProxyRule};
 use crate::server::managed::read_token;
@@ -33,8 +35,13 @@ use crate::transport::http::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT};
 use crate::transport::timeouts::scaled;
 use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 
-/// The time between two check-ins, and the same while the worker is refused or has no route.
-const INTERVAL: Duration = Duration::from_secs(5);
+/// The time between two check-ins: a quarter of the silence after which another host may take the name.
+const INTERVAL: Duration = Duration::from_secs(15);
+
+/// The same at a member before 0.4.0, whose polls do not show a change of its CAs.
+const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The same while the worker is refused or has no route.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout for one check-in: longer than a member waits for its cluster.
@@ -55,8 +62,6 @@ pub(super) struct Enrolment {
     token: Option<JoinToken>,
     peers: Vec<Address>,
     discovery: Option<TokenDirectory>,
-    /// The connection to the member in use.
-    pool: Pool,
     refusal: watch::Sender<Option<String>>,
 }
 
@@ -138,7 +143,6 @@ impl Enrolment {
             token,
             peers: config.peers.clone(),
             discovery: crate::server::tls::token_directory(config)?,
-            pool: Pool::new(1, 2 * INTERVAL),
             refusal: watch::Sender::new(Some("not enrolled yet".to_owned())),
         }))
     }
@@ -165,11 +169,13 @@ impl Enrolment {
     }
 
     /// Checks in for ever.
-    pub(super) async fn run(mut self, mut route: watch::Receiver<Route>) {
+    pub(super) async fn run(mut self, upstream: Arc<Upstream>) {
         let mut warnings = RepeatFilter::default();
+        let mut routes = upstream.route.subscribe();
+
         loop {
-            let members = route.borrow().members.clone();
-            let verdict = self.check_in(members).await;
+            let route = routes.borrow().clone();
+            let verdict = self.check_in(&upstream, route.members.clone()).await;
             let mut is_done = !verdict.cas.is_empty();
             if is_done {
                 if self.refusal.send_replace(None).is_some() {
@@ -190,25 +196,42 @@ impl Enrolment {
             } else {
                 self.refusal.send_replace(verdict.message);
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
+
+            tokio::time::sleep(RETRY_INTERVAL / 2 + jitter(RETRY_INTERVAL / 2)).await;
             if is_done {
-                let lost = async { route.wait_for(|route| route.fault.is_some()).await.is_ok() };
-                let _ = timeout(INTERVAL - RETRY_INTERVAL, lost).await;
+                let interval = match route.members_digest {
+                    Some(_) => INTERVAL,
+                    None => OLD_MEMBER_INTERVAL,
+                };
+                let is_due = |new: &Route| new.fault.is_some() || *new != route;
+                let _ = timeout(
+                    interval.saturating_sub(RETRY_INTERVAL),
+                    routes.wait_for(is_due),
+                )
+                .await;
             }
         }
     }
 
     /// Returns the verdict of any member, or else the reasons why none responded.
-    async fn check_in(&self, members: Vec<Address>) -> Verdict {
-        let known = members.into_iter().chain(self.peers.clone());
+    async fn check_in(&self, upstream: &Upstream, members: Vec<Address>) -> Verdict {
+        // The peer ports of stalled members would not respond either.
+        let is_stalled = |member| upstream.dialer.is_stalled(member);
+        let is_stall = !members.is_empty() && members.iter().all(is_stalled);
+        let peers = self.peers.iter().filter(|peer| {
+            let is_known_host = members.iter().any(|member| member.host == peer.host);
+            !(is_stall && is_known_host)
+        });
+        let known = members.iter().chain(peers).cloned().collect();
+
         let mut reasons = Vec::new();
-        let mut verdict = self.ask_any(known.collect(), &mut reasons).await;
+        let mut verdict = self.ask_any(upstream, known, &mut reasons).await;
         if let (None, Some(tokens)) = (&verdict, &self.discovery) {
             let registered = list_registered(tokens).await.unwrap_or_else(|error| {
                 reasons.push((tokens.url().service.clone(), error));
                 Vec::new()
             });
-            verdict = self.ask_any(registered, &mut reasons).await;
+            verdict = self.ask_any(upstream, registered, &mut reasons).await;
         }
         let Some(mut verdict) = verdict else {
             return Verdict {
@@ -228,6 +251,7 @@ impl Enrolment {
     /// Asks one address after the other, except those that have failed, until a member decides.
     async fn ask_any(
         &self,
+        upstream: &Upstream,
         addresses: Vec<Address>,
         reasons: &mut Vec<(Address, io::Error)>,
     ) -> Option<Verdict> {
@@ -238,7 +262,7 @@ impl Enrolment {
             {
                 continue;
             }
-            match timeout(scaled(TIMEOUT), self.ask(&address))
+            match timeout(scaled(TIMEOUT), self.ask(upstream, &address))
                 .await
                 .unwrap_or_else(|late| Err(late.into()))
             {
@@ -251,7 +275,11 @@ impl Enrolment {
 
     /// Checks in at one member. The token is offered only while the worker is not accepted, and only to a holder of the
     /// token's own secret: another CA of this worker may be that of a stolen secret.
-    async fn ask(&self, address: &Address) -> io::Result<Verdict> {
+    async fn ask(&self, upstream: &Upstream, address: &Address) -> io::Result<Verdict> {
+        if upstream.dialer.is_stalled(address) {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+
         let Record { name, key, cas, .. } = &self.record;
         let is_due =
             |token: &&JoinToken| self.refusal.borrow().is_some() && cas.contains(&token.claims.ca);
@@ -266,18 +294,28 @@ impl Enrolment {
                 Err(error) => return Err(error.into()),
             }
         }
-        let connection = match self.pool.take(address) {
-            Some(connection) => connection,
-            None => connect(address, &self.tls).await?,
-        };
-        self.send(connection, None).await
+
+        if let Some(mut connection) = upstream.dialer.find_shared(address) {
+            let response = connection.fetch(self.make_request(None)?).await?;
+            return read_verdict(response.status(), response.body());
+        }
+        self.send(connect(address, &self.tls).await?, None).await
     }
 
+    /// Checks in on a connection of its own, which a member serves even if it does not know this host.
     async fn send(
         &self,
         mut connection: Connection,
         token: Option<&JoinToken>,
     ) -> io::Result<Verdict> {
+        let response = connection.send(self.make_request(token)?).await;
+        let (head, body) = response.map_err(io::Error::other)?.into_parts();
+
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        read_verdict(head.status, &body.map_err(io::Error::other)?.to_bytes())
+    }
+
+    fn make_request(&self, token: Option<&JoinToken>) -> io::Result<Request<Full<Bytes>>> {
         let body = serde_json::to_vec(&CheckIn {
             name: self.record.name.clone(),
             token: token.map(JoinToken::to_text),
@@ -290,20 +328,7 @@ impl Enrolment {
             endorsements: self.record.endorsements.iter().cloned().collect(),
         })?;
         let request = Request::post(ENROLMENT_PATH).body(Full::from(body));
-        let response = connection.send(request.map_err(io::Error::other)?).await;
-        let (head, body) = response.map_err(io::Error::other)?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(io::Error::other)?.to_bytes();
-        self.pool.release(connection);
-        let verdict: Verdict = serde_json::from_slice(&body).unwrap_or_default();
-        if head.status.is_success() || head.status.is_client_error() {
-            return Ok(verdict);
-        }
-        Err(io::Error::other(
-            verdict
-                .message
-                .unwrap_or_else(|| "it is not a member".to_owned()),
-        ))
+        request.map_err(io::Error::other)
     }
 
     /// Saves the record with these CAs, and then trusts no others. Returns whether they have changed.
@@ -332,6 +357,19 @@ impl Enrolment {
         info!(count = record.cas.len(), "CAs of the members recorded");
         Ok(!is_same)
     }
+}
+
+/// Parses the response to a check-in. The error is that of a host that cannot decide.
+fn read_verdict(status: StatusCode, body: &[u8]) -> io::Result<Verdict> {
+    let verdict: Verdict = serde_json::from_slice(body).unwrap_or_default();
+    if status.is_success() || status.is_client_error() {
+        return Ok(verdict);
+    }
+
+    let reason = verdict
+        .message
+        .unwrap_or_else(|| "it is not a member".to_owned());
+    Err(io::Error::other(reason))
 }
 
 async fn connect(address: &Address, tls: &Connector) -> Result<Connection, ConnectError> {

@@ -1,6 +1,9 @@
 //! A proxy (`-proxy`): it serves the client API by forwarding, and has no identity, log or peer port.
 
 mod enrolment;
+mod placement;
+mod poll;
+mod search;
 mod tracker;
 
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use crate::config::{Listen, MemberConfig, ProxyMode};
 use crate::fleet::report::Role;
 use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
-use crate::http::proxy::{ProxyApi, Route};
+use crate::http::proxy::{ProxyApi, ProxyRenewals, Route};
 use crate::http::{self, Endpoint, Protocols};
 use crate::transport::timeouts;
 use crate::{bootstrap, limits};
@@ -92,6 +95,7 @@ impl Proxy {
             request_bytes: config.etcd3.limits.request_bytes,
             is_standby: false,
             hides_v2: false,
+            renewals: ProxyRenewals::default(),
             peer_host: None,
             policy: connection_policy(&config, &metrics, stopped),
             upstream: tracker.upstream.clone(),
@@ -114,7 +118,7 @@ impl Proxy {
         let mut tracker = JoinSet::from_iter([tracker.run()]);
         tracker.spawn(reports.run(api.upstream.clone()));
         if let Some(enrolment) = enrolment {
-            tracker.spawn(enrolment.run(api.upstream.route.subscribe()));
+            tracker.spawn(enrolment.run(api.upstream.clone()));
         }
         let mut route = api.upstream.route.subscribe();
         let has_members = |route: &Route| {

@@ -2,49 +2,47 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+use super::placement::Placement;
+use super::poll::{Polled, Poller, parse_urls};
+use super::search::{NoRoute, Search};
+use crate::backoff::jitter;
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::{Address, ClusterId, Member, MemberSpec};
 use crate::config::MemberConfig;
 use crate::host::Failure;
-use crate::http::proxy::{Route, Upstream};
-use crate::membership::api::{decode_member_list, member_list_path};
-use crate::membership::client::list_reasons;
+use crate::http::proxy::{Departure, Route, Upstream};
+use crate::net::liveness::Freshness;
 use crate::net::tls::Connector;
 use crate::server::reporting::WorkerReports;
 use crate::wal::{DataDir, Note};
 
-/// The time between two checks.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time between two polls of a healthy member, which is also the longest wait for its response.
+const INTERVAL_MAX: Duration = Duration::from_secs(2);
+
+/// The time between two checks without a healthy member, or after a disturbance.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time between two searches at the peers while a known member responds. Each takes new connections.
+const PEERS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The time that the member in use gets once another is healthy. After a stall or an election, all recover together.
+const LAST_CHANCE: Duration = Duration::from_millis(250);
+
+/// The longest delay of requests by a planned change of the member.
+const MOVE_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// The shortest timeout for a connection or a check; five election timeouts if that is longer.
 const TIME_LIMIT_MIN: Duration = Duration::from_secs(2);
 
 /// The version of the record in the data directory.
 const RECORD_VERSION: u64 = 1;
-
-/// The lowest index of a cluster that was recovered or restored.
-const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
-
-/// A search without a usable member.
-#[derive(Debug, thiserror::Error)]
-enum NoRoute {
-    #[error("no member is listed or registered")]
-    NoAddress,
-    #[error("{}", list_reasons(.reasons))]
-    Unusable {
-        reasons: Vec<(Address, String)>,
-        has_met_tls: bool,
-    },
-}
 
 /// The background task of a proxy, or of a standby that forwards.
 pub(in crate::server) struct Tracker {
@@ -61,6 +59,13 @@ pub(in crate::server) struct Tracker {
     recorded: Value,
     /// Whether this process has reached the cluster of its route.
     is_pinned: bool,
+    /// Whether the last check found a healthy member.
+    is_healthy: bool,
+    placement: Placement,
+    /// The last response of the member in use.
+    last: Option<Polled>,
+    /// The last time at which a member was healthy, or the peers were asked for others.
+    members_verified: Instant,
     /// The reason why the worker is not enrolled, which explains any failure to find a route.
     pub(super) refusal: Option<watch::Receiver<Option<String>>>,
     /// None for a standby, which reports at the peer port.
@@ -88,7 +93,7 @@ impl Tracker {
         let route = Route {
             cluster: recorded["cluster"].as_str().unwrap_or_default().to_owned(),
             members: parse_urls(&recorded["clientURLs"]),
-            fault: None,
+            ..Route::default()
         };
         Ok(Self {
             upstream: open_upstream(config, route, tls),
@@ -100,6 +105,10 @@ impl Tracker {
             sources,
             recorded,
             is_pinned: false,
+            is_healthy: false,
+            placement: Placement::new(config.name.clone()),
+            last: None,
+            members_verified: Instant::now(),
             refusal: None,
             reports: None,
         })
@@ -115,7 +124,7 @@ impl Tracker {
         let route = Route {
             cluster: cluster.to_short(),
             members: list_leader(&leader),
-            fault: None,
+            ..Route::default()
         };
         Self {
             upstream: open_upstream(config, route, tls),
@@ -127,6 +136,10 @@ impl Tracker {
             sources: 0,
             recorded: Value::Null,
             is_pinned: true,
+            is_healthy: false,
+            placement: Placement::new(config.name.clone()),
+            last: None,
+            members_verified: Instant::now(),
             refusal: None,
             reports: None,
         }
@@ -134,33 +147,139 @@ impl Tracker {
 
     pub(in crate::server) async fn run(mut self) {
         loop {
-            let old = self.upstream.route.borrow().clone();
-            let new = match self.find_route(&old).await {
-                Ok(new) => {
-                    self.is_pinned = true;
-                    self.record(&new);
-                    new
-                }
-                Err(fault) => Route {
-                    fault: (self.refusal.as_ref())
-                        .and_then(|refusal| refusal.borrow().clone())
-                        .or_else(|| Some(self.explain(&fault))),
-                    ..old.clone()
-                },
-            };
-            if new != old {
-                match (&new.fault, new.members.first()) {
-                    (None, Some(member)) => {
-                        info!(%member, cluster = new.cluster, members = new.members.len(), "forwarding")
-                    }
-                    (reason, _) if self.leader.is_some() => {
-                        warn!(reason, "standby cannot forward v3 calls")
-                    }
-                    (reason, _) => warn!(reason, "cluster unavailable"),
-                }
-                self.upstream.route.send_replace(new);
+            let was_pinned = self.is_pinned;
+            self.is_healthy = self.check().await;
+            if !self.is_healthy {
+                sleep(jitter(RETRY_INTERVAL)).await;
+                continue;
             }
-            sleep(INTERVAL).await;
+            if !was_pinned {
+                // The first poll has no heartbeat if the cluster was unknown.
+                continue;
+            }
+
+            let checked = Instant::now();
+            if let Some(in_use) = &self.last {
+                self.upstream.dialer.close_unused(&in_use.address);
+            }
+            self.return_home().await;
+
+            let pause = self.interval().saturating_sub(checked.elapsed());
+            let is_disturbed = timeout(pause, self.upstream.disturbed.notified())
+                .await
+                .is_ok();
+            if is_disturbed {
+                sleep(RETRY_INTERVAL.saturating_sub(checked.elapsed())).await;
+            }
+        }
+    }
+
+    /// Returns the time between two polls. A frozen member is left after at most twice that time.
+    fn interval(&self) -> Duration {
+        INTERVAL_MAX.min((RETRY_INTERVAL + self.upstream.time_limit) / 2)
+    }
+
+    /// Updates the route. Returns whether it leads to a healthy member.
+    async fn check(&mut self) -> bool {
+        let old = self.upstream.route.borrow().clone();
+        let asks_peers = !self.is_pinned || self.members_verified.elapsed() >= PEERS_INTERVAL;
+        let found = self.find_member(&old, asks_peers).await;
+
+        let is_healthy = found.as_ref().is_ok_and(Polled::is_healthy);
+        if is_healthy || asks_peers {
+            self.members_verified = Instant::now();
+        }
+
+        match found {
+            Ok(member) => {
+                // A request that has failed over meanwhile knows better.
+                let in_use = self.upstream.route.borrow().members.first().cloned();
+                if in_use.as_ref() != old.members.first()
+                    && in_use.as_ref() != Some(&member.address)
+                {
+                    return false;
+                }
+                self.adopt(member, Departure::Failure);
+            }
+            Err(fault) => {
+                let refusal = self
+                    .refusal
+                    .as_ref()
+                    .and_then(|refusal| refusal.borrow().clone());
+                let mut route = self.upstream.route.borrow().clone();
+                route.fault = Some(refusal.unwrap_or_else(|| self.explain(&fault)));
+                self.publish(route, Departure::Failure);
+            }
+        }
+        is_healthy
+    }
+
+    /// Sends further requests to this member.
+    fn adopt(&mut self, member: Polled, departure: Departure) {
+        let route = self.placement.make_route(&member);
+        self.record(&route);
+        self.publish(route, departure);
+
+        // Without a new confirmation, the last one runs out.
+        if member.is_healthy() {
+            self.upstream.quorum.send_replace(member.quorum);
+        }
+        self.is_pinned = true;
+        self.last = Some(member);
+    }
+
+    fn publish(&self, new: Route, departure: Departure) {
+        if new == *self.upstream.route.borrow() {
+            return;
+        }
+
+        match (&new.fault, new.members.first()) {
+            (None, Some(member)) => {
+                info!(%member, cluster = new.cluster, members = new.members.len(), "forwarding")
+            }
+            (reason, _) if self.leader.is_some() => {
+                warn!(reason, "standby cannot forward v3 calls")
+            }
+            (reason, _) => warn!(reason, "cluster unavailable"),
+        }
+        self.upstream.set_route(new, departure);
+    }
+
+    /// Moves a worker back to its home member, if that is due and fails no request.
+    async fn return_home(&mut self) -> Option<()> {
+        if self.leader.is_some() {
+            return None;
+        }
+        let home = self
+            .placement
+            .find_due_home(self.last.as_ref()?, &self.peers)?;
+
+        // Connect first, so that a home that is still down delays no request.
+        let route = self.upstream.route.borrow().clone();
+        self.poller(&route)
+            .poll_healthy(&home, Freshness::Recent, RETRY_INTERVAL)
+            .await?
+            .quorum?;
+        self.placement.retry_soon();
+
+        // Callers read their own writes, so the home must catch up while no request runs.
+        let pausing = Arc::clone(&self.upstream.requests).write_owned();
+        let _paused = timeout(MOVE_TIME_MAX / 2, pausing).await.ok()?;
+        let member = self
+            .poller(&route)
+            .poll_healthy(&home, Freshness::Current, MOVE_TIME_MAX / 2)
+            .await?;
+
+        self.adopt(member, Departure::Planned);
+        Some(())
+    }
+
+    fn poller<'a>(&'a self, route: &'a Route) -> Poller<'a> {
+        Poller {
+            upstream: &self.upstream,
+            route,
+            last: self.last.as_ref(),
+            reports: self.reports.as_deref(),
         }
     }
 
@@ -182,32 +301,81 @@ impl Tracker {
         text
     }
 
-    /// Keeps the member in use while it has a leader; otherwise asks the other members, then the peers and the token.
-    async fn find_route(&self, old: &Route) -> Result<Route, NoRoute> {
-        let mut search = Search::new(&self.upstream, &old.cluster, self.reports.as_deref());
-        // After a restart the fastest member is taken, so that proxies do not all use the first.
-        let in_use = old.members.iter().take(usize::from(self.is_pinned));
-        // The members may have switched to TLS since they were recorded.
-        let upgraded = old
-            .members
-            .iter()
-            .map(|one| one.clone().with_tls(one.tls || self.has_tls));
-        let known = old.members.iter().cloned().chain(upgraded).collect();
-        let peers = self
-            .leader
-            .as_ref()
-            .map_or_else(|| self.peers.clone(), list_leader);
-        for addresses in [in_use.cloned().collect(), known, peers] {
-            if let Some(route) = search.ask(addresses).await {
-                return Ok(route);
-            }
+    /// Keeps the member in use while it is healthy; otherwise searches for another.
+    async fn find_member(&self, old: &Route, asks_peers: bool) -> Result<Polled, NoRoute> {
+        let poller = self.poller(old);
+        let in_use = match old.members.first() {
+            Some(in_use) if self.is_pinned => in_use,
+            Some(_) | None => return self.find_first_member(poller).await,
+        };
+        if self.is_healthy
+            && let Some(member) = poller
+                .poll_healthy(in_use, Freshness::Recent, self.interval())
+                .await
+        {
+            return Ok(member);
         }
+
+        let found = self.search(poller, asks_peers).await?;
+        if found.address == *in_use {
+            return Ok(found);
+        }
+        let recovered = poller
+            .poll_healthy(in_use, Freshness::Recent, LAST_CHANCE)
+            .await;
+        Ok(recovered.unwrap_or(found))
+    }
+
+    /// Finds any member, and prefers the home of this host if that is healthy.
+    async fn find_first_member(&self, poller: Poller<'_>) -> Result<Polled, NoRoute> {
+        let found = self.search(poller, true).await?;
+        let home = match self.placement.find_home(&found, &self.peers) {
+            Some(home) if self.leader.is_none() => home,
+            Some(_) | None => return Ok(found),
+        };
+
+        let route = self.placement.make_route(&found);
+        let polling = self
+            .poller(&route)
+            .poll_healthy(&home, Freshness::Recent, RETRY_INTERVAL);
+        Ok(polling.await.unwrap_or(found))
+    }
+
+    /// Asks the known members, then the peers and the token.
+    async fn search(&self, poller: Poller<'_>, asks_peers: bool) -> Result<Polled, NoRoute> {
+        let mut search = Search::new(poller);
+
+        // The members may have switched to TLS since they were recorded.
+        let mut known = poller.route.members.clone();
+        if self.has_tls {
+            let members = poller.route.members.iter();
+            known.extend(members.map(|member| member.clone().with_tls(true)));
+        }
+        if let Some(member) = search.ask(known).await {
+            return Ok(member);
+        }
+
+        // The peer ports of stalled members would not respond either.
+        let is_stalled = |member| self.upstream.dialer.is_stalled(member);
+        let members_exist =
+            search.has_reached_member() || poller.route.members.iter().any(is_stalled);
+        let peers = match &self.leader {
+            Some(leader) => list_leader(leader),
+            None if members_exist && !asks_peers => return search.settle(self.is_pinned).await,
+            None => self.peers.clone(),
+        };
+        if let Some(member) = search.ask(peers).await {
+            return Ok(member);
+        }
+
         // While members respond, a slow discovery service must not delay the next check.
-        if let Some(tokens) = self.tokens.as_ref().filter(|_| search.leaderless.is_none()) {
+        if let Some(tokens) = &self.tokens
+            && !search.has_reached_member()
+        {
             match list_registered(tokens).await {
                 Ok(others) => {
-                    if let Some(route) = search.ask(others).await {
-                        return Ok(route);
+                    if let Some(member) = search.ask(others).await {
+                        return Ok(member);
                     }
                 }
                 Err(error) => search
@@ -261,162 +429,4 @@ fn list_leader(leader: &watch::Receiver<Option<Member>>) -> Vec<Address> {
         .iter()
         .map(|leader| Address::parse(&leader.client_url));
     addresses.flatten().collect()
-}
-
-/// One search for a member of `cluster` that has a leader, and what else was found.
-struct Search<'a> {
-    upstream: &'a Upstream,
-    cluster: &'a str,
-    reports: Option<&'a WorkerReports>,
-    asked: Vec<Address>,
-    leaderless: Option<Route>,
-    foreign: Vec<Route>,
-    /// Whether a handshake has failed, or a plain request got a response that is not HTTP.
-    has_met_tls: bool,
-    reasons: Vec<(Address, String)>,
-}
-
-/// The response of one address.
-enum Found {
-    /// A client port, with the route through it.
-    Member(Route),
-    /// A peer port, with the client addresses that it names.
-    Referral(Vec<Address>),
-}
-
-impl<'a> Search<'a> {
-    fn new(upstream: &'a Upstream, cluster: &'a str, reports: Option<&'a WorkerReports>) -> Self {
-        Self {
-            upstream,
-            cluster,
-            reports,
-            asked: Vec::new(),
-            leaderless: None,
-            foreign: Vec::new(),
-            has_met_tls: false,
-            reasons: Vec::new(),
-        }
-    }
-
-    /// Asks the addresses that were not asked yet, and those that they refer to, concurrently.
-    async fn ask(&mut self, mut addresses: Vec<Address>) -> Option<Route> {
-        let (upstream, mut pending) = (self.upstream, FuturesUnordered::new());
-        let reports = self.reports.map(|reports| (self.cluster, reports));
-        loop {
-            for address in addresses.drain(..) {
-                if !self.asked.contains(&address) {
-                    self.asked.push(address.clone());
-                    pending
-                        .push(async move { (inspect(upstream, &address, reports).await, address) });
-                }
-            }
-            let (found, address) = pending.next().await?;
-            match found {
-                Ok(Found::Referral(members)) => addresses = members,
-                Ok(Found::Member(route)) if route.cluster != self.cluster => {
-                    self.reasons
-                        .push((address, format!("it belongs to cluster {}", route.cluster)));
-                    self.foreign.push(route);
-                }
-                Ok(Found::Member(route)) if route.fault.is_none() => return Some(route),
-                Ok(Found::Member(route)) => {
-                    self.leaderless = self.leaderless.take().or(Some(route))
-                }
-                Err(reason) => {
-                    self.has_met_tls |= reason.kind() == io::ErrorKind::InvalidData;
-                    self.reasons.push((address, reason.to_string()));
-                }
-            }
-        }
-    }
-
-    /// Falls back to a member without a leader, then to another cluster if all that respond agree on it. A pinned proxy
-    /// follows only a recovery, not a reinstalled host that founded an empty cluster.
-    async fn settle(mut self, is_pinned: bool) -> Result<Route, NoRoute> {
-        if let Some(route) = self.leaderless {
-            return Ok(route);
-        }
-        if let Some(route) = self.foreign.first()
-            && self
-                .foreign
-                .iter()
-                .all(|other| other.cluster == route.cluster)
-            && (!is_pinned || read_index(self.upstream, route).await >= Some(RECOVERED_INDEX_MIN))
-        {
-            return Ok(route.clone());
-        }
-        if self.reasons.is_empty() {
-            return Err(NoRoute::NoAddress);
-        }
-        self.reasons.sort();
-        Err(NoRoute::Unusable {
-            reasons: self.reasons,
-            has_met_tls: self.has_met_tls,
-        })
-    }
-}
-
-/// Asks an address for the members and the leader. A member of the cluster in `reports` also gets a heartbeat.
-async fn inspect(
-    upstream: &Upstream,
-    address: &Address,
-    reports: Option<(&str, &WorkerReports)>,
-) -> io::Result<Found> {
-    let mut connection = upstream.connect(address).await?;
-    let response = connection.get("/v2/members").await?;
-    if !response.status().is_success() {
-        let list = decode_member_list(connection.get(member_list_path()).await?.body());
-        let members = list
-            .map_err(|error| io::Error::other(format!("no member list: {error}")))?
-            .members;
-        return Ok(Found::Referral(
-            members
-                .iter()
-                .filter_map(|one| Address::parse(&one.client_url).ok())
-                .collect(),
-        ));
-    }
-    let list: Value = serde_json::from_slice(response.body())
-        .map_err(|error| io::Error::other(format!("no member list: {error}")))?;
-    let listed = list["members"].as_array().into_iter().flatten();
-    let mut members: Vec<Address> = listed
-        .flat_map(|member| parse_urls(&member["clientURLs"]))
-        .collect();
-    members.retain(|other| other != address);
-    members.insert(0, address.clone());
-    let response = match reports.filter(|(cluster, _)| *cluster == connection.cluster) {
-        Some((_, reports)) => {
-            let response = connection.fetch(reports.make_poll()).await?;
-            reports.record(address, &response);
-            response
-        }
-        None => connection.get("/v2/leader").await?,
-    };
-    let has_leader = response.status().is_success();
-    let route = Route {
-        cluster: connection.cluster.clone(),
-        members,
-        fault: (!has_leader).then(|| "no leader is known".to_owned()),
-    };
-    upstream.release(connection);
-    Ok(Found::Member(route))
-}
-
-/// Reads the store's index, which an error response carries too.
-async fn read_index(upstream: &Upstream, route: &Route) -> Option<u64> {
-    let mut connection = upstream.connect(route.members.first()?).await.ok()?;
-    let response = connection.get("/v2/keys/_etcd/config").await.ok()?;
-    response
-        .headers()
-        .get("x-etcd-index")?
-        .to_str()
-        .ok()?
-        .parse()
-        .ok()
-}
-
-fn parse_urls(list: &Value) -> Vec<Address> {
-    let urls = list.as_array().into_iter().flatten();
-    urls.filter_map(|url| Address::parse(url.as_str()?).ok())
-        .collect()
 }

@@ -1,0 +1,37 @@
+//! The names of the liveness checks: that of a program at its host's daemon, and that of the daemon at a member.
+
+use std::time::Duration;
+
+use hyper::header::HeaderName;
+
+/// The request of a program. A worker responds from its own last poll; to any other server it is a quorum read.
+pub(crate) const LIVENESS_TARGET: &str = "/v2/keys/_etcd?quorum=true&liveness=true";
+
+/// The header with which a poll asks whether the member has a quorum. In a response it has the age of the confirmation in
+/// milliseconds, and is missing without one.
+pub(crate) const QUORUM_HEADER: HeaderName = HeaderName::from_static("x-oxetcd-quorum");
+
+/// The header of a poll's response whose value changes with the members' URLs and CAs.
+pub(crate) const MEMBERS_HEADER: HeaderName = HeaderName::from_static("x-oxetcd-members");
+
+/// The longest time for which a member delays a poll to confirm its quorum.
+pub(crate) const QUORUM_WAIT_MAX: Duration = Duration::from_millis(2500);
+
+/// How recent the confirmation of a quorum must be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// The member may reuse one that it got for another host.
+    Recent,
+    /// The member must have applied every write that was acknowledged before the poll.
+    Current,
+}
+
+impl Freshness {
+    /// Returns the value of [`QUORUM_HEADER`] in a request.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Recent => "recent",
+            Self::Current => "current",
+        }
+    }
+}

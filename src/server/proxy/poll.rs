@@ -1,0 +1,162 @@
+//! One poll of a member: it shows that the member responds and has a quorum, and carries the heartbeat of a worker.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use hyper::Response;
+use hyper::header::{AsHeaderName, HeaderValue};
+use serde_json::Value;
+
+use crate::cluster::Address;
+use crate::http::proxy::{Connection, Quorum, Route, Upstream, make_get};
+use crate::membership::api::{decode_member_list, member_list_path};
+use crate::net::liveness::{Freshness, MEMBERS_HEADER, QUORUM_HEADER};
+use crate::server::reporting::WorkerReports;
+
+/// The response of one address.
+pub(super) enum Found {
+    /// A client port.
+    Member(Polled),
+    /// A peer port, with the client addresses that it names.
+    Referral(Vec<Address>),
+}
+
+/// The state of a member.
+#[derive(Clone)]
+pub(super) struct Polled {
+    pub(super) address: Address,
+    pub(super) cluster: String,
+    /// The client addresses of all members.
+    pub(super) listed: Vec<Address>,
+    /// None for a member before 0.4.0, which does not confirm its quorum either.
+    pub(super) members_digest: Option<u64>,
+    pub(super) has_leader: bool,
+    pub(super) quorum: Option<Quorum>,
+}
+
+impl Polled {
+    /// Returns whether there is no reason to look for another member.
+    pub(super) fn is_healthy(&self) -> bool {
+        let can_confirm = self.members_digest.is_some();
+        self.has_leader && (self.quorum.is_some() || !can_confirm)
+    }
+}
+
+/// The context of the polls of one check.
+#[derive(Clone, Copy)]
+pub(super) struct Poller<'a> {
+    pub(super) upstream: &'a Upstream,
+    /// The route before the check.
+    pub(super) route: &'a Route,
+    /// The result of the last check, whose member list is reused while its digest stays the same.
+    pub(super) last: Option<&'a Polled>,
+    pub(super) reports: Option<&'a WorkerReports>,
+}
+
+impl Poller<'_> {
+    /// Polls an address. Only a member of the route's cluster gets a heartbeat.
+    pub(super) async fn poll(self, address: &Address, freshness: Freshness) -> io::Result<Found> {
+        let mut connection = self.upstream.dialer.connect(address).await?;
+        let is_own_cluster = connection.cluster() == self.route.cluster;
+        let reports = if is_own_cluster { self.reports } else { None };
+
+        let mut request = reports.map_or_else(|| make_get("/v2/leader"), WorkerReports::make_poll);
+        let freshness = HeaderValue::from_static(freshness.as_str());
+        request.headers_mut().insert(QUORUM_HEADER, freshness);
+        let response = connection.fetch(request).await?;
+        let quorum = read_quorum(&response);
+        let members_digest = read_number(&response, MEMBERS_HEADER);
+
+        let listed = match self.last {
+            Some(last) if members_digest.is_some() && last.members_digest == members_digest => {
+                last.listed.clone()
+            }
+            Some(_) | None => match fetch_members(&mut connection).await? {
+                Some(listed) => listed,
+                None => return fetch_referral(&mut connection).await,
+            },
+        };
+        if let Some(reports) = reports {
+            reports.record(address, &response);
+        }
+
+        let polled = Polled {
+            address: address.clone(),
+            cluster: connection.cluster().to_owned(),
+            listed,
+            members_digest,
+            has_leader: response.status().is_success(),
+            quorum,
+        };
+        self.upstream.dialer.release(connection);
+        Ok(Found::Member(polled))
+    }
+
+    /// Returns the state of a member, if it responds in time, is healthy, and belongs to the route's cluster.
+    pub(super) async fn poll_healthy(
+        self,
+        address: &Address,
+        freshness: Freshness,
+        time_limit: Duration,
+    ) -> Option<Polled> {
+        let found = tokio::time::timeout(time_limit, self.poll(address, freshness)).await;
+        match found.ok()?.ok()? {
+            Found::Member(polled)
+                if polled.is_healthy() && polled.cluster == self.route.cluster =>
+            {
+                Some(polled)
+            }
+            Found::Member(_) | Found::Referral(_) => None,
+        }
+    }
+
+    /// Reads the store's index, which an error response carries too.
+    pub(super) async fn read_index(self, address: &Address) -> Option<u64> {
+        let mut connection = self.upstream.dialer.connect(address).await.ok()?;
+        let response = connection.get("/v2/keys/_etcd/config").await.ok()?;
+        read_number(&response, "x-etcd-index")
+    }
+}
+
+/// Fetches the client addresses of the members; none at a peer port.
+async fn fetch_members(connection: &mut Connection) -> io::Result<Option<Vec<Address>>> {
+    let response = connection.get("/v2/members").await?;
+    if !response.status().is_success() {
+        return Ok(None);
+    }
+
+    let list: Value = serde_json::from_slice(response.body())
+        .map_err(|error| io::Error::other(format!("no member list: {error}")))?;
+    let members = list["members"].as_array().into_iter().flatten();
+    let addresses = members.flat_map(|member| parse_urls(&member["clientURLs"]));
+    Ok(Some(addresses.collect()))
+}
+
+async fn fetch_referral(connection: &mut Connection) -> io::Result<Found> {
+    let response = connection.get(member_list_path()).await?;
+    let list = decode_member_list(response.body())
+        .map_err(|error| io::Error::other(format!("no member list: {error}")))?;
+
+    let members = list.members.iter();
+    let addresses = members.filter_map(|member| Address::parse(&member.client_url).ok());
+    Ok(Found::Referral(addresses.collect()))
+}
+
+fn read_quorum(response: &Response<Bytes>) -> Option<Quorum> {
+    let age = Duration::from_millis(read_number(response, QUORUM_HEADER)?);
+    Some(Quorum {
+        confirmed: Instant::now().checked_sub(age)?,
+        index: read_number(response, "x-etcd-index")?,
+    })
+}
+
+fn read_number(response: &Response<Bytes>, header: impl AsHeaderName) -> Option<u64> {
+    response.headers().get(header)?.to_str().ok()?.parse().ok()
+}
+
+pub(super) fn parse_urls(list: &Value) -> Vec<Address> {
+    let urls = list.as_array().into_iter().flatten();
+    urls.filter_map(|url| Address::parse(url.as_str()?).ok())
+        .collect()
+}

@@ -1,0 +1,132 @@
+//! The search for a healthy member among several addresses.
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::timeout;
+
+use super::poll::{Found, Polled, Poller};
+use crate::cluster::Address;
+use crate::membership::client::list_reasons;
+use crate::net::liveness::Freshness;
+
+/// The wait for a further response once a member has responded. A frozen one must not delay the next check.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
+
+/// The lowest index of a cluster that was recovered or restored.
+const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
+
+/// A search without a usable member.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoRoute {
+    #[error("no member is listed or registered")]
+    NoAddress,
+    #[error("{}", list_reasons(.reasons))]
+    Unusable {
+        reasons: Vec<(Address, String)>,
+        has_met_tls: bool,
+    },
+}
+
+/// One search for a healthy member of the route's cluster, and what else was found.
+pub(super) struct Search<'a> {
+    poller: Poller<'a>,
+    asked: Vec<Address>,
+    /// A member that lacks a leader or a quorum; the one in use, if it has responded.
+    unhealthy: Option<Polled>,
+    foreign: Vec<Polled>,
+    /// Whether a handshake has failed, or a plain request got a response that is not HTTP.
+    has_met_tls: bool,
+    pub(super) reasons: Vec<(Address, String)>,
+}
+
+impl<'a> Search<'a> {
+    pub(super) fn new(poller: Poller<'a>) -> Self {
+        Self {
+            poller,
+            asked: Vec::new(),
+            unhealthy: None,
+            foreign: Vec::new(),
+            has_met_tls: false,
+            reasons: Vec::new(),
+        }
+    }
+
+    /// Returns whether any member of the cluster has responded.
+    pub(super) fn has_reached_member(&self) -> bool {
+        self.unhealthy.is_some()
+    }
+
+    /// Asks the addresses that were not asked yet, and those that they refer to, concurrently.
+    pub(super) async fn ask(&mut self, mut addresses: Vec<Address>) -> Option<Polled> {
+        let poller = self.poller;
+        let mut pending = FuturesUnordered::new();
+
+        loop {
+            for address in addresses.drain(..) {
+                if !self.asked.contains(&address) {
+                    self.asked.push(address.clone());
+                    pending.push(async move {
+                        (poller.poll(&address, Freshness::Recent).await, address)
+                    });
+                }
+            }
+
+            let (found, address) = if self.has_reached_member() {
+                timeout(STRAGGLER_WAIT, pending.next()).await.ok()??
+            } else {
+                pending.next().await?
+            };
+
+            match found {
+                Ok(Found::Referral(members)) => addresses = members,
+                Ok(Found::Member(member)) if member.cluster != poller.route.cluster => {
+                    let reason = format!("it belongs to cluster {}", member.cluster);
+                    self.reasons.push((address, reason));
+                    self.foreign.push(member);
+                }
+                Ok(Found::Member(member)) if member.is_healthy() => return Some(member),
+                Ok(Found::Member(member)) => {
+                    let is_in_use = poller.route.members.first() == Some(&address);
+                    if is_in_use || self.unhealthy.is_none() {
+                        self.unhealthy = Some(member);
+                    }
+                }
+                Err(reason) => {
+                    self.has_met_tls |= reason.kind() == io::ErrorKind::InvalidData;
+                    self.reasons.push((address, reason.to_string()));
+                }
+            }
+        }
+    }
+
+    /// Falls back to an unhealthy member, then to another cluster if all that respond agree on it. A pinned proxy
+    /// follows only a recovery, not a reinstalled host that founded an empty cluster.
+    pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
+        if let Some(member) = self.unhealthy {
+            return Ok(member);
+        }
+
+        if let Some(member) = self.foreign.first()
+            && self
+                .foreign
+                .iter()
+                .all(|other| other.cluster == member.cluster)
+            && (!is_pinned
+                || self.poller.read_index(&member.address).await >= Some(RECOVERED_INDEX_MIN))
+        {
+            return Ok(member.clone());
+        }
+
+        if self.reasons.is_empty() {
+            return Err(NoRoute::NoAddress);
+        }
+        self.reasons.sort();
+        Err(NoRoute::Unusable {
+            reasons: self.reasons,
+            has_met_tls: self.has_met_tls,
+        })
+    }
+}

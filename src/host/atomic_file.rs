@@ -191,6 +191,19 @@ pub(crate) fn create_with(
     attributes: Attributes,
     extended: Option<&ExtendedAttributes>,
 ) -> io::Result<bool> {
+    let (file, is_owned) = create_unsynced(path, content, attributes, extended)?;
+    file.sync_all()
+        .inspect_err(|_| drop(fs::remove_file(path)))?;
+    Ok(is_owned)
+}
+
+/// Does the same as [`create_with`], but leaves the sync to the caller, and also returns the file.
+pub(crate) fn create_unsynced(
+    path: &Path,
+    content: impl Read,
+    attributes: Attributes,
+    extended: Option<&ExtendedAttributes>,
+) -> io::Result<(File, bool)> {
     let mut options = OpenOptions::new();
     let file = options
         .write(true)
@@ -208,9 +221,11 @@ pub(crate) fn create_with(
             extended.apply(&file)?;
             attributes.apply(&file)?;
         }
-        fill(&file, content, attributes)
+        fill_unsynced(&file, content, attributes)
     };
-    write().inspect_err(|_| drop(fs::remove_file(path)))
+
+    let is_owned = write().inspect_err(|_| drop(fs::remove_file(path)))?;
+    Ok((file, is_owned))
 }
 
 /// Renames a synced file over its target, and syncs the directory.
@@ -277,7 +292,13 @@ pub(crate) fn overwrite_json(target: &Path, text: &str) -> io::Result<File> {
 }
 
 /// Writes, chowns and syncs an open file. Returns whether it has its owner.
-pub(crate) fn fill(
+pub(crate) fn fill(file: &File, content: impl Read, attributes: Attributes) -> io::Result<bool> {
+    let is_owned = fill_unsynced(file, content, attributes)?;
+    file.sync_all()?;
+    Ok(is_owned)
+}
+
+fn fill_unsynced(
     mut file: &File,
     mut content: impl Read,
     attributes: Attributes,
@@ -285,9 +306,7 @@ pub(crate) fn fill(
     let length = io::copy(&mut content, &mut file)?;
     file.set_len(length)?;
     // After the content, because a write clears the setuid and setgid bits.
-    let is_owned = attributes.apply(file)?;
-    file.sync_all()?;
-    Ok(is_owned)
+    attributes.apply(file)
 }
 
 /// Makes the creation, renaming or removal of a file durable.

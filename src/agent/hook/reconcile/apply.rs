@@ -9,10 +9,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::backup;
+use super::deferred::{DeferredWork, open_replaced};
 use super::digest::digest;
 use super::drift::is_left_alone;
 use super::good::FileSet;
-use super::output::{Difference, NewFile, Rendered, WriteError, replace_all};
+use super::output::{Difference, NewFile, Rendered, WriteError, replace_all, sync_each};
 use super::plan::{FilePlan, StatePlan};
 use super::prepare::{PrepareError, Prepared};
 use super::record::{RecordFile, RenderRecord};
@@ -85,9 +86,22 @@ pub(super) struct Change {
     pub(super) installed: Option<UncheckedFiles>,
     /// The lock against other hooks of the same service. It follows `installed`, so it is released after the files are restored.
     pub(super) service_lock: Option<Lock>,
+    deferred: Option<DeferredWork>,
 }
 
 impl Change {
+    /// Waits until the replaced files survive a power failure.
+    pub(super) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
+        let Some(work) = self.deferred.take() else {
+            return Ok(());
+        };
+        let finished = work
+            .finish()
+            .await
+            .map_err(|error| ApplyError::Lost(error.to_string()))?;
+        finished.map_err(ApplyError::Write)
+    }
+
     pub(super) fn needs_command(&self) -> bool {
         self.is_forced || self.by_tree || !self.lines.is_empty()
     }
@@ -284,6 +298,7 @@ impl Attempt {
             edited,
             installed: None,
             service_lock: None,
+            deferred: None,
         })
     }
 
@@ -294,6 +309,12 @@ impl Attempt {
             self.log(&format!("warning: {warning}"));
         }
 
+        let mut replaced = Vec::new();
+        let is_overlapped = overlaps_disk_work(&self.plan);
+        if is_overlapped {
+            replaced = open_replaced(&self.plan, &change.new);
+        }
+
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
         // No file has changed for good, so nothing is to be rolled back.
@@ -301,6 +322,10 @@ impl Attempt {
 
         match change.installed.take() {
             Some(installed) => in_thread(move || installed.commit()).await?,
+            None if is_overlapped => {
+                change.deferred =
+                    Some(in_thread(move || DeferredWork::replace(&new, replaced)).await?);
+            }
             None => in_thread(move || replace_all(&new)).await?,
         }
         self.written = std::mem::take(&mut change.lines);
@@ -312,6 +337,10 @@ impl Attempt {
     async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
         let mut new = std::mem::take(&mut change.new);
         self.select_backups(&mut new);
+        let unsynced = new
+            .iter_mut()
+            .filter_map(|file| Some((file.dest.clone(), file.unsynced.take()?)))
+            .collect();
 
         let plan = Arc::clone(&self.plan);
         let is_installed = change.installed.is_some();
@@ -329,23 +358,27 @@ impl Attempt {
             }
             Ok(new)
         });
+        let writing = async {
+            let (new, synced) = tokio::join!(backing_up, in_thread(move || sync_each(unsynced)));
+            synced.and(new)
+        };
 
         let before = self.record.clone();
         self.record.forget_replaced(&change.digests);
         self.record.is_command_pending |= change.needs_command();
         if !change.is_forced && change.lines.is_empty() {
-            return backing_up.await;
+            return writing.await;
         }
 
         // Save the record, so that a process that ends before the command has succeeded runs it at its next start.
-        if is_installed || self.plan.is_guarded() {
-            let new = backing_up.await?;
+        if !overlaps_disk_work(&self.plan) {
+            let new = writing.await?;
             self.save().await?;
             return Ok(new);
         }
 
-        // Sync both at once, because nothing needs a backup before its file is replaced.
-        let (new, saved) = tokio::join!(backing_up, self.save());
+        // Sync all at once, because their order does not matter until a file is replaced.
+        let (new, saved) = tokio::join!(writing, self.save());
         if new.is_err() && saved.is_ok() {
             self.record = before;
             // If this fails too, the command only runs once more than it has to.
@@ -356,7 +389,9 @@ impl Attempt {
     }
 
     /// Records that the host has the state.
-    pub(super) async fn finish(&mut self, change: Change) -> Result<(), ApplyError> {
+    pub(super) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
+        change.wait_until_durable().await?;
+
         let cluster = self
             .context
             .iter()
@@ -441,6 +476,14 @@ impl Attempt {
     }
 }
 
+/// Returns whether syncs run side by side. They keep their order for a hook that may have to undo its change.
+fn overlaps_disk_work(plan: &StatePlan) -> bool {
+    // Each file takes up to three more descriptors.
+    const FILES_MAX: usize = 8;
+
+    !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
+}
+
 /// The files that differ, and a new file for each.
 #[derive(Default)]
 struct Differing {
@@ -459,6 +502,10 @@ fn write_new(
     restore_old_files(plan)?;
     plan.create_directories()?;
 
+    // A check may execute a new file, which must be closed for that.
+    let has_checks = plan.files.iter().any(|file| file.check.is_some());
+    let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
+
     let mut differing = Differing::default();
     for file in files {
         let Some(difference) = file.difference()? else {
@@ -469,7 +516,12 @@ fn write_new(
             file.correct_attributes()?;
             differing.edited.push(file);
         } else {
-            differing.new.push(file.write_new()?);
+            let new = if is_sync_delayed {
+                file.write_unsynced()?
+            } else {
+                file.write_new()?
+            };
+            differing.new.push(new);
             differing.files.push((file, difference));
         }
     }

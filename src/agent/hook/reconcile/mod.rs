@@ -23,6 +23,7 @@ mod ansible;
 mod apply;
 mod backup;
 mod claim;
+mod deferred;
 mod digest;
 mod drift;
 mod empty_source;

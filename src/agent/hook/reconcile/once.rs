@@ -316,6 +316,7 @@ async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceEr
     attempt.refresh_context();
     let mut change = attempt.write_and_check(prepared).await?;
     attempt.replace(&mut change).await?;
+    change.wait_until_durable().await?;
     attempt.save().await?;
 
     for line in &attempt.written {

@@ -92,6 +92,8 @@ pub(super) struct NewFile {
     pub(super) is_backed_up: bool,
     /// The warning that the old file is a link.
     pub(super) link_warning: Option<String>,
+    /// The new file, until it is synced.
+    pub(super) unsynced: Option<fs::File>,
 }
 
 /// A new file under the name that its check sees, which has the extension of the file. It is removed when this is dropped.
@@ -154,6 +156,14 @@ impl Rendered {
     ///
     /// [`WriteError`] if it cannot be created, written or given to its owner.
     pub(super) fn write_new(&self) -> Result<NewFile, WriteError> {
+        let mut new = self.write_unsynced()?;
+        new.sync().map_err(|error| self.error(error))?;
+        new.unsynced = None;
+        Ok(new)
+    }
+
+    /// Does the same as [`Rendered::write_new`], but leaves the sync for later. Until then nothing can execute the file.
+    pub(super) fn write_unsynced(&self) -> Result<NewFile, WriteError> {
         self.try_write_new().map_err(|error| self.error(error))
     }
 
@@ -173,7 +183,7 @@ impl Rendered {
         let attributes = override_attributes(inherited, self.mode, self.owner);
 
         let temporary = atomic_file::reserve(to_temporary(&old, NEW))?;
-        atomic_file::create_with(
+        let (file, _) = atomic_file::create_unsynced(
             &temporary,
             self.content.as_bytes(),
             attributes,
@@ -184,6 +194,7 @@ impl Rendered {
             is_backed_up: old_digest.is_some(),
             link_warning: link::warn(&self.dest, Some(attributes.mode)),
             old_digest,
+            unsynced: Some(file),
             temporary,
             old,
         })
@@ -305,17 +316,23 @@ impl NewFile {
         WriteError::new(&self.dest, error)
     }
 
+    fn sync(&self) -> io::Result<()> {
+        self.unsynced.iter().try_for_each(fs::File::sync_all)
+    }
+
     fn undo_path(&self) -> PathBuf {
         to_temporary(&self.old, UNDO)
     }
 
     /// Puts the file in place, durably. The caller must have kept the old file.
     pub(super) fn install(&self) -> io::Result<()> {
+        self.sync()?;
         install(&self.temporary, &self.old)?;
         atomic_file::sync_directory_of(&self.old)
     }
 
     fn replace(&self) -> io::Result<()> {
+        self.sync()?;
         duplicate(&self.old, &self.undo_path())?;
         install(&self.temporary, &self.old)
     }
@@ -341,6 +358,15 @@ impl Drop for NewFile {
 ///
 /// [`WriteError`] for the first file that could not be replaced.
 pub(super) fn replace_all(files: &[NewFile]) -> Result<(), WriteError> {
+    rename_all(files)?;
+    let sync = |file: &NewFile| {
+        atomic_file::sync_directory_of(&file.old).map_err(|error| file.error(error))
+    };
+    files.iter().try_for_each(sync)
+}
+
+/// Does the same as [`replace_all`], but leaves the syncs of the directories to the caller.
+pub(super) fn rename_all(files: &[NewFile]) -> Result<(), WriteError> {
     for (index, file) in files.iter().enumerate() {
         let Err(error) = file.replace() else {
             continue;
@@ -350,10 +376,15 @@ pub(super) fn replace_all(files: &[NewFile]) -> Result<(), WriteError> {
         }
         return Err(file.error(error));
     }
-    let sync = |file: &NewFile| {
-        atomic_file::sync_directory_of(&file.old).map_err(|error| file.error(error))
-    };
-    files.iter().try_for_each(sync)
+    Ok(())
+}
+
+/// Syncs open files or directories, each of which belongs to the rendered file at a path.
+pub(super) fn sync_each(files: Vec<(PathBuf, fs::File)>) -> Result<(), WriteError> {
+    files.into_iter().try_for_each(|(dest, file)| {
+        file.sync_all()
+            .map_err(|error| WriteError::new(&dest, error))
+    })
 }
 
 /// Metadata that changes whenever a file is changed, replaced or removed.

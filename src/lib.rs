@@ -97,6 +97,8 @@ pub mod limits;
 pub mod membership;
 #[doc(hidden)]
 pub mod metrics;
+#[cfg(test)]
+mod mutation_tests;
 mod nearest;
 #[doc(hidden)]
 pub mod net;

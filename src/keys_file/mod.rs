@@ -1,6 +1,8 @@
 //! The keys file: the wanted content of some prefixes, as YAML or JSON. `etcdctl diff` and `apply` read it, and
 //! `export --format keys` writes it.
 
+#[cfg(test)]
+mod fuzz_tests;
 mod include;
 mod owner;
 mod parse;

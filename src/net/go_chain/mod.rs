@@ -4,6 +4,8 @@
 //! critical policies, and it ignores the key usage of issuers and most limits of a root. `ring` verifies all signatures.
 
 mod defect;
+#[cfg(test)]
+mod fuzz_tests;
 mod names;
 mod rules;
 mod signature;

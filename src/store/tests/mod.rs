@@ -7,6 +7,7 @@ mod hosts;
 mod images;
 mod membership;
 mod model;
+mod mutated_entries;
 mod permits;
 mod records;
 mod renewals;

@@ -83,7 +83,7 @@ impl Logging {
     /// Logs from `lowest` on, unless `verbosity` asks for more.
     pub(crate) fn set_level(&self, verbosity: Verbosity, lowest: Level) {
         let filter = match verbosity {
-            Verbosity::Normal => Targets::new().with_default(lowest.into()),
+            Verbosity::Normal => Targets::new().with_default(lowest),
             Verbosity::Verbose | Verbosity::VeryVerbose => level(verbosity),
         };
         // This fails only without a subscriber.

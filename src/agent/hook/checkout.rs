@@ -10,7 +10,7 @@ use std::{fs, io};
 use super::command::{self, CommandSpec, Input};
 use super::plan::TIMEOUT;
 use super::schema::file::{Hook, Problem, parse};
-use super::schema::key_hook::parse_key_hook;
+use super::schema::key_hook::{KeyHookError, parse_key_hook};
 use super::schema::template::Template;
 use super::shutdown::Shutdown;
 use crate::api::Api;
@@ -38,7 +38,7 @@ pub(crate) enum CheckoutError {
     Invalid(String, Vec<Problem>),
     /// The key of the hook, and its problems.
     #[error("{0}: {1}")]
-    InvalidKey(String, String),
+    InvalidKey(String, KeyHookError),
     #[error("cannot write {0}: {1}")]
     Write(PathBuf, io::Error),
     /// The file, and the outcome of its check.

@@ -125,7 +125,7 @@ fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, p
             continue;
         }
 
-        let loaded = hook.and_then(|hook| {
+        let loaded = hook.map_err(|error| error.to_string()).and_then(|hook| {
             let plan = HookPlan::new(&name, &hook, &set.directory, &set.state)
                 .map_err(|error| error.to_string())?;
             Ok(LoadedHook { hook, plan })
@@ -225,6 +225,7 @@ impl Service {
                     return Ok(());
                 }
             }
+
             tokio::select! {
                 Some(ended) = self.tasks.join_next() => self.handle_ended(ended, is_stopping)?,
                 () = notify.maintain() => {}

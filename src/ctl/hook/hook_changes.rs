@@ -74,12 +74,13 @@ fn add_changed_key_hooks(
     changes: &[KeyChange<'_>],
 ) -> Result<(), Exit> {
     let failed = |error: String| Exit::plain(1, error);
-    let opt_in = read_opt_in(hooks.path()).map_err(failed)?;
+    let opt_in = read_opt_in(hooks.path()).map_err(|error| failed(error.to_string()))?;
     let Some(opt_in) = opt_in.filter(|opt_in| opt_in.api == api) else {
         return Ok(());
     };
 
-    let mut key_hooks = read_key_hooks(hooks.path(), Path::new(STATE_DIRECTORY)).map_err(failed)?;
+    let mut key_hooks = read_key_hooks(hooks.path(), Path::new(STATE_DIRECTORY))
+        .map_err(|error| failed(error.to_string()))?;
     for (key, value) in changes {
         let key = String::from_utf8_lossy(key);
         key_hooks.retain(|_, hook| hook.source.as_ref().is_some_and(|source| source.key != key));

@@ -27,7 +27,7 @@ pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
     match read_opt_in(directory) {
         Ok(Some(_)) => {}
         Ok(None) => return Vec::new(),
-        Err(error) => return vec![error],
+        Err(error) => return vec![error.to_string()],
     }
 
     let status = status::read_all(state)

@@ -9,33 +9,50 @@ use crate::yaml::node::Node;
 /// The largest length of a name, which becomes part of file names and of the cluster's records.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Parses the value of a key. An error has the line, and quotes no value.
-pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, String> {
+/// The reason why a key holds no valid hook. It quotes no value.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyHookError {
+    #[error("the name {} is reserved; rename the key", SOURCE_NAME)]
+    ReservedName,
+    #[error(
+        "the name of a hook has at most {} letters, digits, `-`, `_` and `.`, and begins with a letter or a digit",
+        NAME_BYTES_MAX
+    )]
+    InvalidName,
+    #[error("the value is not UTF-8")]
+    NotText,
+    #[error("{}", describe_problems(.0))]
+    Content(Vec<Problem>),
+    #[error("line {line}: `api`: expected {}, the keyspace in which the hook is stored", .expected.name())]
+    OtherApi { line: usize, expected: Api },
+    #[error(
+        "line {0}: a hook in a key cannot read a local file; replace `source` by `source-key` or `inline`"
+    )]
+    LocalSource(usize),
+}
+
+/// Parses the value of a key.
+pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, KeyHookError> {
     let name = to_hook_name(key);
     if name == SOURCE_NAME {
-        return Err(format!(
-            "the name {SOURCE_NAME} is reserved; rename the key"
-        ));
+        return Err(KeyHookError::ReservedName);
     }
     if !is_name(name) || name.len() > NAME_BYTES_MAX {
-        return Err(format!(
-            "the name of a hook has at most {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`, and begins with a letter or a digit"
-        ));
+        return Err(KeyHookError::InvalidName);
     }
 
-    let text = str::from_utf8(value).map_err(|_| String::from("the value is not UTF-8"))?;
-    let mapping = read_mapping(text).map_err(|problems| describe_problems(&problems))?;
-    let mut hook = from_node_in(&mapping, api).map_err(|problems| describe_problems(&problems))?;
+    let text = str::from_utf8(value).map_err(|_| KeyHookError::NotText)?;
+    let mapping = read_mapping(text).map_err(KeyHookError::Content)?;
+    let mut hook = from_node_in(&mapping, api).map_err(KeyHookError::Content)?;
 
     // A change has one keyspace, so only keys of that keyspace can change together with the hook.
     if let Some(node) = mapping.get("api")
         && hook.api != api
     {
-        return Err(format!(
-            "line {}: `api`: expected {}, the keyspace in which the hook is stored",
-            node.position.line,
-            api.name()
-        ));
+        return Err(KeyHookError::OtherApi {
+            line: node.position.line,
+            expected: api,
+        });
     }
 
     // CI renders pull requests, so a keys file must not reach CI's own files.
@@ -44,10 +61,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
         .into_iter()
         .flat_map(Node::children);
     if let Some(node) = templates.find_map(|template| template.get("source")) {
-        return Err(format!(
-            "line {}: a hook in a key cannot read a local file; replace `source` by `source-key` or `inline`",
-            node.position.line
-        ));
+        return Err(KeyHookError::LocalSource(node.position.line));
     }
 
     hook.files.is_strict |= mapping.get("strict").is_none();
@@ -61,7 +75,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
 
 impl KeySource {
     /// Parses its text.
-    pub(crate) fn parse(&self) -> Result<Hook, String> {
+    pub(crate) fn parse(&self) -> Result<Hook, KeyHookError> {
         parse_key_hook(self.api, &self.key, self.text.as_bytes())
     }
 

@@ -1,11 +1,12 @@
 //! The file with which a host opts in to hooks from keys.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
-use super::directory::read_safe_text;
+use super::directory::{HookError, read_safe_text};
 use super::field::{self, Expected, Reader};
-use super::file::read_mapping;
-use super::key_hook::describe_problems;
+use super::file::{Problem, read_mapping};
+use super::key_hook::{KeyHookError, describe_problems};
 use crate::agent::hook::subject::{Api, is_clean};
 use crate::fleet::hook_keys::{HookPrefixes, SOURCE_NAME};
 
@@ -15,24 +16,53 @@ pub(crate) const OPT_IN_FILE: &str = SOURCE_NAME;
 /// The content of the file, for messages.
 const EXAMPLE: &str = "`prefixes: [/hooks/all, /hooks/web]`";
 
+/// A mistake in the file. Each number is a line.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OptInError {
+    #[error("{}; write {example}", describe_problems(.0), example = EXAMPLE)]
+    Syntax(Vec<Problem>),
+    #[error("line {0}: unknown key `{1}`; expected `prefixes` or `api`")]
+    UnknownKey(usize, String),
+    #[error("required key `prefixes` is missing; write {}", EXAMPLE)]
+    NoPrefixes,
+    #[error("line {0}: expected {1}, found {2}")]
+    Value(usize, &'static str, String),
+}
+
+/// The reason why a host cannot use its opt-in, or the hooks that it has stored.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SourceError {
+    #[error("{0}")]
+    File(HookError),
+    #[error("{0}: error: {1}")]
+    OptIn(PathBuf, OptInError),
+    #[error("{0}: error: this name is reserved; rename the hook")]
+    Namesake(PathBuf),
+    #[error("cannot read {0}: {1}")]
+    Read(PathBuf, io::Error),
+    #[error("cannot write {0}: {1}")]
+    Write(PathBuf, io::Error),
+    #[error(
+        "{0} is damaged or of a later release; the hook service replaces it when it reaches the cluster"
+    )]
+    Format(PathBuf),
+    #[error("{0}: error: {1}")]
+    Hook(String, KeyHookError),
+    #[error("not started without a verified connection")]
+    Unverified,
+}
+
 /// Parses the file.
-pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, String> {
-    let mapping = read_mapping(text)
-        .map_err(|problems| format!("{}; write {EXAMPLE}", describe_problems(&problems)))?;
+pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
+    let mapping = read_mapping(text).map_err(OptInError::Syntax)?;
     if let Some(key) = mapping.other_keys(&["api", "prefixes"]).next() {
-        return Err(format!(
-            "line {}: unknown key `{}`; expected `prefixes` or `api`",
+        return Err(OptInError::UnknownKey(
             key.position.line,
-            field::name_of(key)
+            field::name_of(key),
         ));
     }
 
-    let describe = |error: Expected| {
-        format!(
-            "line {}: expected {}, found {}",
-            error.line, error.what, error.found
-        )
-    };
+    let describe = |error: Expected| OptInError::Value(error.line, error.what, error.found);
     let api = mapping.get("api").map(field::api).transpose();
     let api = api.map_err(describe)?.unwrap_or_default();
     let read_prefix: Reader<String> = match api {
@@ -41,9 +71,7 @@ pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, String> {
     };
 
     let Some(list) = mapping.get("prefixes") else {
-        return Err(format!(
-            "required key `prefixes` is missing; write {EXAMPLE}"
-        ));
+        return Err(OptInError::NoPrefixes);
     };
     let prefixes = field::keys(list, read_prefix, true).map_err(describe)?;
 
@@ -52,16 +80,17 @@ pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, String> {
         has_stray_character || !is_clean(prefix)
     };
     if let Some(prefix) = prefixes.iter().find(is_unusable) {
-        return Err(format!(
-            "line {}: expected a prefix below /, without a pattern or a placeholder, found {prefix:?}",
-            list.position.line
+        return Err(OptInError::Value(
+            list.position.line,
+            "a prefix below /, without a pattern or a placeholder",
+            format!("{prefix:?}"),
         ));
     }
     Ok(HookPrefixes { api, prefixes })
 }
 
 /// Reads the file from a directory of hooks. Returns none if the host has not opted in.
-pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, String> {
+pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, SourceError> {
     let path = directory.join(OPT_IN_FILE);
     if !path.try_exists().unwrap_or(true) {
         return Ok(None);
@@ -69,16 +98,13 @@ pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, Stri
 
     let namesake = path.with_extension("yaml");
     if namesake.exists() {
-        return Err(format!(
-            "{}: error: the name {SOURCE_NAME} is reserved; rename this hook",
-            namesake.display()
-        ));
+        return Err(SourceError::Namesake(namesake));
     }
 
-    let text = read_safe_text(&path).map_err(|error| error.to_string())?;
+    let text = read_safe_text(&path).map_err(SourceError::File)?;
     match parse_opt_in(&text) {
         Ok(prefixes) => Ok(Some(prefixes)),
-        Err(error) => Err(format!("{}: error: {error}", path.display())),
+        Err(error) => Err(SourceError::OptIn(path, error)),
     }
 }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::check_private_file;
 use super::file::{Hook, KeySource};
-use super::opt_in::{is_below, read_opt_in};
+use super::opt_in::{SourceError, is_below, read_opt_in};
 use crate::fleet::hook_keys::HookPrefixes;
 use crate::host::atomic_file;
 
@@ -36,6 +36,12 @@ struct StoredFile {
 }
 
 impl StoredHook {
+    pub(in crate::agent::hook) fn parse(&self) -> Result<Hook, SourceError> {
+        self.source
+            .parse()
+            .map_err(|error| SourceError::Hook(self.source.label(), error))
+    }
+
     /// Returns whether a host with these prefixes takes it.
     pub(in crate::agent::hook) fn is_among(&self, prefixes: &HookPrefixes) -> bool {
         let covers = |prefix: &String| is_below(&self.source.key, prefix);
@@ -47,7 +53,7 @@ impl StoredHook {
 pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,
-) -> Result<BTreeMap<String, Hook>, String> {
+) -> Result<BTreeMap<String, Hook>, SourceError> {
     let Some(prefixes) = read_opt_in(directory)? else {
         return Ok(BTreeMap::new());
     };
@@ -55,35 +61,28 @@ pub(crate) fn read_key_hooks(
     let mut hooks = BTreeMap::new();
     for (name, stored) in load(state)? {
         if stored.is_among(&prefixes) {
-            let hook = stored.source.parse();
-            hooks.insert(
-                name,
-                hook.map_err(|error| format!("{}: error: {error}", stored.source.label()))?,
-            );
+            hooks.insert(name, stored.parse()?);
         }
     }
     Ok(hooks)
 }
 
 /// Reads the file, which must be as well protected as a hook's file.
-pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, String> {
+pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, SourceError> {
     let path = to_path(state);
     let bytes = match std::fs::read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(StoredHooks::new()),
-        Err(error) => return Err(format!("cannot read {}: {error}", path.display())),
+        Err(error) => return Err(SourceError::Read(path, error)),
     };
-    check_private_file(&path).map_err(|error| error.to_string())?;
+    check_private_file(&path).map_err(SourceError::File)?;
 
     match serde_json::from_slice(&bytes) {
         Ok(StoredFile {
             format: FORMAT,
             hooks,
         }) => Ok(hooks),
-        Ok(_) | Err(_) => Err(format!(
-            "{} is damaged or of a later release; the hook service replaces it when it reaches the cluster",
-            path.display()
-        )),
+        Ok(_) | Err(_) => Err(SourceError::Format(path)),
     }
 }
 

@@ -17,7 +17,7 @@ use super::notify::Notify;
 use super::plan::HookPlan;
 use super::schema::directory::HookDirectory;
 use super::schema::file::Hook;
-use super::schema::opt_in::read_opt_in;
+use super::schema::opt_in::{SourceError, read_opt_in};
 use super::schema::stored::{self, StoredHooks};
 use super::status::{self, Hold};
 use super::{PrintLine, hold, sleep_until};
@@ -80,7 +80,7 @@ impl KeyHooks {
     /// Follows the prefixes that the opt-in names now. A file with errors changes nothing.
     pub(super) fn read_opt_in(&mut self) {
         let opt_in = read_opt_in(&self.directory);
-        self.opt_in_error = opt_in.as_ref().err().cloned();
+        self.opt_in_error = opt_in.as_ref().err().map(SourceError::to_string);
 
         if let Ok(prefixes) = opt_in
             && prefixes != self.prefixes
@@ -149,16 +149,16 @@ impl KeyHooks {
     }
 
     /// Returns the hooks to run, by name. Local hooks win over them.
-    pub(super) fn list(&self) -> BTreeMap<String, Result<Hook, String>> {
+    pub(super) fn list(&self) -> BTreeMap<String, Result<Hook, SourceError>> {
         let is_verified = !self.client.list_verified_endpoints().is_empty();
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
             // The templates of a unit give root as the hook does, so they need the same connection.
             let hook = if is_verified {
-                stored.source.parse()
+                stored.parse()
             } else {
-                Err(String::from("not started without a verified connection"))
+                Err(SourceError::Unverified)
             };
             hooks.insert(
                 name.clone(),
@@ -229,7 +229,10 @@ impl KeyHooks {
         });
 
         let index = snapshot.keys.index;
-        self.save_error = self.save(&selection.hooks).err();
+        self.save_error = self
+            .save(&selection.hooks)
+            .err()
+            .map(|error| error.to_string());
         if self.save_error.is_none() {
             self.selection = selection;
             self.index = index;
@@ -240,17 +243,13 @@ impl KeyHooks {
         }
     }
 
-    fn save(&mut self, hooks: &StoredHooks) -> Result<(), String> {
+    fn save(&mut self, hooks: &StoredHooks) -> Result<(), SourceError> {
         let mut all = self.saved.clone();
         all.extend(hooks.clone());
 
         if all != self.saved {
-            stored::save(&self.state, &all).map_err(|error| {
-                format!(
-                    "cannot write {}: {error}",
-                    stored::to_path(&self.state).display()
-                )
-            })?;
+            stored::save(&self.state, &all)
+                .map_err(|error| SourceError::Write(stored::to_path(&self.state), error))?;
             self.saved = all;
         }
         Ok(())

@@ -92,7 +92,7 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
     }
 
     parse_key_hook(prefixes.api, &key.key, &key.value)
-        .map_err(|reason| (Rejection::Invalid, reason))
+        .map_err(|error| (Rejection::Invalid, error.to_string()))
 }
 
 /// Returns whether a hook is missing because nobody has applied its prefix to a new cluster yet.

@@ -34,7 +34,6 @@ join_print_nginx_runs() {
 
 join_announces() { [ "$(host_run h1 etcdctl ls /services/nginx | sed 's,.*/,,' | xargs)" = "$*" ]; }
 join_shows() { site_as alice "etcdctl host show $1" | tee /dev/stderr | grep -E -- "$2"; }
-join_apply() { site_as alice "etcdctl apply static.yaml $*"; }
 
 # join_print_marking_hook NAME: print a hook that creates /run/NAME.
 join_print_marking_hook() { echo "{key: /system/static, templates: [{dest: /run/$1, inline: marked}]}"; }
@@ -83,7 +82,7 @@ scenario_join_no_group() {
 
   site_edit nginx/vars.yml 's,html,html/.,'
   site_as alice 'echo "healthy-for: 0" >>nginx/hook.yaml'
-  says "$(join_apply --wait)" '^h1: applied'
+  says "$(print_failure 0 site_as alice 'etcdctl apply static.yaml --wait')" 'will run on h3, h4$' 'hook local.: h1: applied'
 
   for host in h3 h4; do says "$(host_run "$host" cat "$file")" 'html/\.;'; done
   says "$(host_run h1 cat "$file")" 'www/html;'
@@ -108,7 +107,7 @@ scenario_join_guest() {
 
   # The same text runs once an administrator has applied it.
   site_edit static.yaml "/hook.yaml/a\\    guest: '$(join_print_marking_hook guest)'"
-  join_apply --wait >/dev/null
+  site_apply_hooks static
   for host in h3 h4; do is marked host_run "$host" cat /run/guest; done
 }
 
@@ -118,7 +117,7 @@ scenario_join_unverified() {
   site_add_drop_in h4 etcd-hooks 'Environment=ETCDCTL_PEERS=http://127.0.0.1:4001 ETCDCTL_USERNAME=plain:password'
   host_run h4 systemctl stop etcd-hooks
   site_edit static.yaml "/hook.yaml/a\\    later: '$(join_print_marking_hook later)'"
-  join_apply >/dev/null
+  site_as alice 'etcdctl apply static.yaml' >/dev/null
 
   host_run h4 systemctl start --no-block etcd-hooks
   within 30 host_run h3 test -e /run/later

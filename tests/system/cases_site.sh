@@ -47,7 +47,12 @@ site_count_down() {
 }
 
 # site_has_registrations COUNT: whether that many hooks take part in the rollouts of the web service.
-site_has_registrations() { [ "$(host_run h1 etcdctl -o json rollout status /config/web | grep -o '"hasTurn"' | wc -l)" = "$1" ]; }
+site_has_registrations() {
+  host_run h1 etcdctl -o json rollout status | python3 -c '
+import json, sys
+rollouts = json.load(sys.stdin)["rollouts"]
+print(sum(len(rollout["hosts"]) for rollout in rollouts if rollout["key"].startswith("/config/web")))' | grep -qx "$1"
+}
 
 # site_list_hooks STATE: print the hosts whose hook `web` reports this state, as h3 lists them. A note has the rollout's record.
 site_list_hooks() { host_run h3 etcdctl host list | grep -P "(?<!rollout )web: $1" | cut -d ' ' -f 1; }
@@ -92,17 +97,19 @@ site_ci() { site_as ci "$1"; }
 site_edit() { sed -i "$2" "$(host_disk h6)/root/fleet/site/$1"; }
 site_greet() { site_edit values.yaml "s/greeting: .*/greeting: $1/"; }
 site_apply() { site_ci "etcdctl apply values.yaml --wait --timeout 240s $*"; }
-site_apply_workers() { site_as alice 'etcdctl apply workers.yaml --wait --timeout 240s --undo-on-failure'; }
+
+# site_apply_hooks GROUP: apply the keys file of a group as an administrator. Prints only a failure.
+site_apply_hooks() { print_failure 0 site_as alice "etcdctl apply $1.yaml --wait --timeout 240s" >/dev/null; }
 
 # site_edit_hook SCRIPT, site_restore_hook: change the hook of the web service with sed, and change it back.
 site_edit_hook() {
   site_edit web/hook.yaml "$1"
-  site_apply_workers >/dev/null
+  site_apply_hooks workers
 }
 
 site_restore_hook() {
   cp cloud-config/site/web/hook.yaml "$(host_disk h6)/root/fleet/site/web"
-  site_apply_workers >/dev/null
+  site_apply_hooks workers
 }
 
 # site_browse HOST FRAGMENT SELECTOR TEXT...: wait until the console of a member shows these texts to a new administrator.

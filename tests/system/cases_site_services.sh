@@ -30,7 +30,7 @@ command: systemctl reload nginx
 wait: {min: 0}
 END
   site_edit balancer.yaml '/hook.yaml/a\    api: !file api/balancer.yaml'
-  site_as alice 'etcdctl apply balancer.yaml --wait' >/dev/null
+  site_apply_hooks balancer
   within 30 host_run h6 curl -fsS http://127.0.0.1:81/
 }
 
@@ -58,7 +58,7 @@ site_check_undone() {
   says "$1" "failed on $marked" 'was undone'
 
   is "" site_as alice 'etcdctl diff workers.yaml'
-  site_apply_workers >/dev/null
+  site_apply_hooks workers
 }
 
 site_break_api_verify() {
@@ -76,7 +76,7 @@ site_break_api_verify() {
 site_break_api_command() {
   local said wrong='stop api; touch /run/bad-command; systemctl start apu'
   site_edit api/hook.yaml "s,restart api,$wrong,"
-  said=$(print_failure 5 site_apply_workers)
+  said=$(print_failure 5 site_as alice 'etcdctl apply workers.yaml --wait --undo-on-failure')
   site_edit api/hook.yaml "s,$wrong,restart api,"
 
   site_check_undone "$said" bad-command
@@ -86,20 +86,20 @@ site_break_api_command() {
 site_retire_api() {
   local host names=(nginx=api static=workers)
   site_edit balancer.yaml /api/d
-  site_as alice 'etcdctl apply balancer.yaml --wait' >/dev/null
+  site_apply_hooks balancer
 
   site_guide alice fleet/last-hook "${names[@]}"
   site_guide alice fleet/stop "${names[@]}" >/dev/null
   site_edit workers.yaml /api/d
-  site_apply_workers >/dev/null
+  site_apply_hooks workers
 
   for host in h4 h5; do
     is inactive print_property "$host" api ActiveState
     is disabled print_property "$host" api UnitFileState
   done
-  is "" site_as alice 'etcdctl ls --consistent /services/api'
   # Only the instances of the web service are left.
   site_wait_until_redundant
+  is "" host_run h3 etcdctl ls /services/api
 }
 
 scenario_site_own_service() {

@@ -5,6 +5,7 @@ strict: true
 templates:
   - dest: /etc/nginx/nginx.conf
     source-key: /system/balancer/nginx.conf
+    mode: "0644"
     check: [nginx, -t, -q, -c, "{{path}}"]
 command: [systemctl, reload-or-restart, nginx]
 # Keep this short, because each restart of a backend waits for this hook.

@@ -10,8 +10,10 @@ templates:
     create-dirs: true
   - dest: /etc/systemd/system/web.service
     source-key: /system/workers/web/web.service
+    mode: "0644"
   - dest: /etc/etcd/announce.d/web.conf
     source-key: /system/workers/web/announce.conf
+    mode: "0644"
     create-dirs: true
   - dest: /etc/web.env
     source-key: /config/web/web.env

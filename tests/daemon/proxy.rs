@@ -35,6 +35,14 @@ pub fn wait_for_write(proxy: &Cluster) {
     });
 }
 
+/// Returns the number of the member that a proxy uses. On a busy machine it may have left the one that it started with.
+pub fn find_member_in_use(proxy: &Cluster) -> usize {
+    let stats = proxy.members[0].get("/v2/stats/self");
+    let stats = stats.expect("a response").json();
+    let name = stats["name"].as_str().expect("a name");
+    name.trim_start_matches('m').parse().expect("a number")
+}
+
 #[test]
 fn it_follows_new_members_and_restarts_without_its_peer() {
     let mut cluster = Cluster::prepare(3, &[]);
@@ -51,21 +59,19 @@ fn it_follows_new_members_and_restarts_without_its_peer() {
     let mut watch = TcpStream::connect(address).expect("it listens");
     watch.set_read_timeout(Some(TIMEOUT)).expect("set");
     let head = format!(
-        "GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
+        "GET /v2/keys/never?wait=true&stream=true HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
     );
     watch.write_all(head.as_bytes()).expect("sent");
     // Until the head of the response is relayed, the proxy would repeat the request at another member.
     let mut status = [0; 12];
     watch.read_exact(&mut status).expect("a response");
     assert_eq!(&status, b"HTTP/1.1 200");
-    cluster.wait_for(0, |member| {
-        member
-            .get("/v2/stats/store")
-            .is_ok_and(|stats| stats.json()["watchers"] == 1)
-    });
-    cluster.members[0].signal("-STOP");
+
+    let in_use = find_member_in_use(&proxy);
+    cluster.members[in_use].signal("-STOP");
     watch.read_to_end(&mut Vec::new()).expect("it ends");
     wait_for_write(&proxy);
+    cluster.members[in_use].signal("-CONT");
 
     cluster.members[0].kill();
     proxy.members[0].signal("-TERM");

@@ -13,7 +13,7 @@ use tonic::Code;
 use crate::authority::Authority;
 use crate::cluster::{Cluster, Member};
 use crate::grpc::Channel;
-use crate::proxy::wait_for_write;
+use crate::proxy::{find_member_in_use, start_proxy, wait_for_write};
 use crate::standby::with_a_standby;
 use crate::v3_transport::{KEY, PUT, READING_TXN, post, proxy_of};
 
@@ -39,7 +39,7 @@ async fn a_standby_forwards_calls() {
 async fn a_proxy_fails_over_and_keeps_its_clients() {
     let mut cluster = Cluster::prepare(3, &[]);
     cluster.members[0].start();
-    let proxy = proxy_of(&cluster, &[]);
+    let proxy = start_proxy(&[&format!("-peers={}", cluster.members[0].client)]);
     cluster.members[1..].iter_mut().for_each(Member::start);
     cluster.wait_until_formed();
     proxy.wait_for(0, |proxy| proxy.log().contains("members=3"));
@@ -59,9 +59,14 @@ async fn a_proxy_fails_over_and_keeps_its_clients() {
             assert_eq!(member["clientURLs"], json!(urls), "{list}");
         }
     }
-    // More than one connection to the member carries.
-    let mut watches = join_all((0..1100).map(|_| channel.watch())).await;
-    cluster.members[0].signal("-STOP");
+
+    // More than one connection to the member carries. All at once could delay the proxy's check until it fails over.
+    let mut watches = Vec::new();
+    for _ in 0..22 {
+        watches.extend(join_all((0..50).map(|_| channel.watch())).await);
+    }
+
+    cluster.members[find_member_in_use(&proxy)].signal("-STOP");
     for watch in &mut watches {
         assert_eq!(watch.end().await.0, Code::Unavailable);
     }

@@ -11,8 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
+from fixture.fleet import NO_ELECTIONS
 from fixture.gateway import UNAVAILABLE, NoAnswer, Refused, encode, get_revision, to_range
 from fixture.processes import pause, wait_for
+from fixture.worker import Worker
 
 # The ids of the leases. The holder comes first, then the client that retries, then the one behind it.
 HOLDER, RETRIER, NEXT = 1, 2, 3
@@ -197,6 +199,23 @@ def test_abandoned_calls_leave_no_key(kind, start):
         queue.wait_for(leader, [HOLDER])
 
 
+@each_kind
+def test_a_call_that_is_abandoned_at_a_worker_leaves_no_key(kind, start):
+    leader, follower, _ = start()
+    worker = Worker(leader.cluster, follower, NO_ELECTIONS)
+    queue = Queue(kind, "forwarded")
+    queue.acquire(worker, HOLDER)
+
+    abandoned = queue.enter(worker, RETRIER)
+    with paused(follower):
+        give_up(abandoned)
+    queue.wait_for(leader, [HOLDER])
+
+    with queue.enter(worker, NEXT):
+        worker.kill()
+        queue.wait_for(leader, [HOLDER])
+
+
 def test_a_member_that_stops_withdraws_its_calls(start):
     leader, follower, _ = start()
     queue = Queue("lock", "stopped")
@@ -264,12 +283,17 @@ def test_a_call_at_a_silent_member_does_not_block_the_lock_for_good(start):
 
 @each_kind
 def test_one_holder_while_members_are_paused(kind, start, pytestconfig):
+    """Half of the calls go through workers."""
     members = start(election_ms=1000)
+    hosts = list(members)
+    if not pytestconfig.getoption("against_upstream"):
+        hosts += [Worker(member.cluster, member, NO_ELECTIONS) for member in members]
+
     queue, stop, holders, turns = Queue(kind, "shared"), threading.Event(), [], []
 
     def take_turn(lease, choose):
         try:
-            granted = get_response(queue.open(choose.choice(members), lease, timeout=choose.uniform(0.01, 0.2)))
+            granted = get_response(queue.open(choose.choice(hosts), lease, timeout=choose.uniform(0.01, 0.2)))
         except NoAnswer:
             return
         except Refused as error:
@@ -280,7 +304,7 @@ def test_one_holder_while_members_are_paused(kind, start, pytestconfig):
         time.sleep(choose.uniform(0, 0.05))
         assert next(iter(queue.read(choose.choice(members)))) == lease, "a holder has lost its key"
         holders.remove(lease)
-        turns.append((get_revision(granted), queue.release(choose.choice(members), granted)))
+        turns.append((get_revision(granted), queue.release(choose.choice(hosts), granted)))
 
     def run_client(lease):
         choose = random.Random(pytestconfig.getoption("seed") + lease)

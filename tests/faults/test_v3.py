@@ -1,4 +1,4 @@
-"""The v3 API of real members under faults. Each test ends with the checker's verdict on all that clients saw."""
+"""The v3 API of members and workers under faults. Each test ends with the checker's verdict on all that clients saw."""
 
 import contextlib
 import signal
@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from fixture.gateway import UNAVAILABLE, NoAnswer, Refused
 from fixture.processes import TIMEOUT, pause, wait_for
+from fixture.worker import Worker
 from v3_load import Load
 
 # The leader keeps 16 MiB of entries behind a snapshot; a follower that is further behind gets the snapshot.
@@ -23,7 +24,11 @@ def cluster(start_cluster):
 @pytest.fixture
 def load(cluster, folder, pytestconfig):
     print("seed:", pytestconfig.getoption("seed"))
-    load = Load(cluster, pytestconfig.getoption("seed"))
+    workers = []
+    if not pytestconfig.getoption("against_upstream"):
+        workers = [Worker(cluster, cluster.leader()), Worker(cluster, cluster.follower())]
+
+    load = Load(cluster, pytestconfig.getoption("seed"), workers)
     try:
         load.advance()
         yield load

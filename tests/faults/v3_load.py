@@ -99,10 +99,11 @@ class Recorder:
 
 
 class Load(Recorder):
-    """Writers, readers, lease holders and watchers, which pick a member at random for each call."""
+    """Writers, readers, lease holders and watchers, which pick a member or a worker at random for each call."""
 
-    def __init__(self, cluster, seed):
+    def __init__(self, cluster, seed, workers=()):
         super().__init__()
+        self.workers = workers
         self.cluster, self.random = cluster, random.Random(seed)
         self.errors, self.threads, self.is_stopped = [], {}, {"clients": threading.Event(), "watchers": threading.Event()}
         self.start("clients", self.change_keys, self.change_keys, self.increment, self.increment, self.hold_lease)
@@ -128,9 +129,9 @@ class Load(Recorder):
                 thread.join()
 
     def pick(self):
-        """Choose a member. One that fails is chosen rarely, or all clients would wait for it most of the time."""
-        members = self.cluster.members
-        return self.random.choices(members, [1 if member in self.failing else 20 for member in members])[0]
+        """Choose a host. One that fails is chosen rarely, or all clients would wait for it most of the time."""
+        hosts = [*self.cluster.members, *self.workers]
+        return self.random.choices(hosts, [1 if host in self.failing else 20 for host in hosts])[0]
 
     @property
     def logged_revision(self):

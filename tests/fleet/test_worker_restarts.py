@@ -73,6 +73,9 @@ def test_a_worker_sends_a_declined_write_to_another_member(start_cluster, progra
         processes.start("worker", programs / "etcd", "-name", "worker", "-data-dir", "worker", "-proxy", "on", *options)
         wait_for(lambda: "forwarding" in processes.read_log("worker"), "the worker has a member")
         wait_for(lambda: request(connect(port), "GET", "/health")[0] == 200, "the worker uses it")
+
+        # The worker has tried HTTP/2 when it started.
+        stopping.declined.clear()
         if api == "v2":
             status, body = request(connect(port), "POST", "/v2/keys/queue", "value=1")
             assert status == 201, body

@@ -38,12 +38,46 @@ struct TurnWatcher {
 }
 
 impl TurnWatchers {
+    fn add(&self, host: String, watch: TurnWatch) -> oneshot::Receiver<TurnNews> {
+        let (response, news) = oneshot::channel();
+        let mut all = self.lock();
+
+        // Let a repeated request continue the watch that has timed out. Otherwise each idle hook would cause an evaluation
+        // of all others with each poll.
+        let lapsed = all
+            .iter_mut()
+            .find(|watcher| watcher.is_continued_by(&host, &watch));
+        if let Some(watcher) = lapsed {
+            watcher.response = Some(response);
+        } else {
+            all.push(TurnWatcher {
+                host,
+                watch,
+                preceded: None,
+                response: Some(response),
+            });
+            self.added.notify_one();
+        }
+        news
+    }
+
     fn lock(&self) -> MutexGuard<'_, Vec<TurnWatcher>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl TurnWatcher {
+    /// Returns whether this is the same watch, and has ended without news. It has missed none, since an evaluation removes it.
+    fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
+        self.host == host
+            && self.watch.group == watch.group
+            && self.watch.known == watch.known
+            && self
+                .response
+                .as_ref()
+                .is_some_and(oneshot::Sender::is_closed)
+    }
+
     fn update(&mut self, queue: &FleetQueue<'_>, now: Instant) {
         let (group, known) = (self.watch.group.as_ref(), &self.watch.known);
         let (mut news, earlier) = (queue.news(&self.host, group), self.preceded.take());
@@ -74,14 +108,8 @@ impl Service {
         watch: TurnWatch,
         limit: Duration,
     ) -> TurnNews {
-        let (known, (response, news)) = (watch.known.clone(), oneshot::channel());
-        self.turn_watchers.lock().push(TurnWatcher {
-            host,
-            watch,
-            preceded: None,
-            response: Some(response),
-        });
-        self.turn_watchers.added.notify_one();
+        let known = watch.known.clone();
+        let news = self.turn_watchers.add(host, watch);
 
         tokio::select! {
             biased;

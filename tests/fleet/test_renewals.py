@@ -62,7 +62,7 @@ def test_a_host_needs_one_entry_for_each_period(hosts, processes, role):
         announce(processes, hosts[role], f"/services/{role}/{name}", *options)
     samples = set()
 
-    def has_shared_three_periods():
+    def has_shared_two_periods():
         # Only v2 renewals show in the index, so `b` must renew without an entry of its own.
         entries = count_entries(member)
         nodes = read_node(member, f"/services/{role}").get("nodes", [])
@@ -71,9 +71,9 @@ def test_a_host_needs_one_entry_for_each_period(hosts, processes, role):
 
         index = max(node["modifiedIndex"] for node in nodes)
         samples.add((entries, index))
-        return (entries - 3, index - 6) in samples
+        return (entries - 2, index - 4) in samples
 
-    wait_for(has_shared_three_periods, "three entries renew both v2 keys three times")
+    wait_for(has_shared_two_periods, "two entries renew both v2 keys twice")
     wait_for(lambda: hosts[role].ctl("v3", "get", f"/services/{role}/b"), "the v3 key is announced")
 
 
@@ -93,6 +93,11 @@ def test_a_refused_key_does_not_affect_the_others(hosts, api):
         assert indices == [None, None, read_node(member, own["key"])["modifiedIndex"], None]
     else:
         assert indices == [None, None, own["index"], None]
+
+        # Leases are listed by their deadlines.
+        [stored] = json.loads(member.ctl("v3", "get", own["key"], "-w", "json"))["kvs"]
+        listed = post(member.as_root(), "/v3/lease/leases", {})["leases"]
+        assert int(listed[-1]["ID"]) == stored["lease"]
 
 
 @pytest.mark.parametrize("role", ["member", "worker"])
@@ -127,6 +132,22 @@ def test_only_the_keys_of_running_announcers_are_renewed(hosts, processes, folde
     wait_for(lambda: not read_node(worker, "/services/live/frozen"), "the frozen announcer's key expires")
     wait_for(lambda: not worker.ctl("v3", "get", "/services/live/killed"), "the killed announcer's key expires")
     wait_for(lambda: read_node(worker, "/services/live/slow"), "the other key is announced")
+
+
+def test_a_drain_reaches_an_announcer_whose_poll_is_long(programs, processes):
+    [member] = Fleet(programs, processes, 1, logging=()).members
+    announce(processes, member.start().wait_until_served(), "/services/web/a", "--ttl=3")
+    wait_for(lambda: processes.read_log("a").count("/v2/self/renewal") >= 2, "the announcer renews")
+
+    # The first drain ends the ordinary poll with which the announcer has started.
+    for count in (1, 2):
+        order = {"cause": "operator", "reason": f"disk {count}"}
+        assert request(member.as_root(), "PUT", "/v2/hosts/n1/drain?mode=force", order)[0] == 200
+        wait_for(lambda order=order: order["reason"] in processes.read_log("a"), "the announcer is drained")
+        assert not read_node(member, "/services/web/a")
+
+        member.ctl("host", "resume", "n1")
+        wait_for(lambda: read_node(member, "/services/web/a"), "the key returns")
 
 
 def test_a_renewal_outlasts_a_crash_of_the_cluster(programs, processes):

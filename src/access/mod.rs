@@ -6,6 +6,7 @@
 mod author;
 mod caller;
 mod change;
+mod exposure;
 pub(crate) mod host_variable;
 pub(crate) mod hosts;
 mod need;

@@ -82,7 +82,7 @@ impl KeyRange {
     }
 
     /// Returns what this range of a role is for a host.
-    fn expand(&self, host: &str) -> Cow<'_, Self> {
+    pub(super) fn expand(&self, host: &str) -> Cow<'_, Self> {
         if !self.is_template() {
             return Cow::Borrowed(self);
         }

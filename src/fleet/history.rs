@@ -42,6 +42,13 @@ pub(crate) struct WantedKeys {
     /// The name of the file, which tells two owners of a prefix apart.
     #[serde(default)]
     pub(crate) file: String,
+    /// The prefixes below which a key is written even with an equal value, if that lacks a proof of its author.
+    #[serde(
+        default,
+        rename = "hookPrefixes",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub(crate) hook_prefixes: Vec<String>,
 }
 
 /// The change of one key. It has neither value if they were left out.
@@ -96,6 +103,16 @@ pub(crate) struct ApplyRequest {
     /// Whether the history withholds the values below these prefixes from now on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) secret: bool,
+}
+
+impl KeyDiff {
+    /// Returns whether the key is written only for the proof of its author.
+    pub(crate) fn is_rewrite(&self) -> bool {
+        self.after.is_some()
+            && self.before == self.after
+            && !self.was_temporary
+            && !self.is_temporary
+    }
 }
 
 impl ApplyRequest {
@@ -216,6 +233,13 @@ pub(crate) enum ChangeRefusal {
         "apply, undo and the history need cluster version 5: upgrade all members, then run etcdctl cluster-version raise"
     )]
     Unsupported,
+    #[error(
+        "hooks from keys need cluster version 6: upgrade all members, run etcdctl cluster-version raise, and apply the hooks again"
+    )]
+    NoProofs,
+    /// A connection on the way to the members does not prove who responds.
+    #[error("hooks from keys need a verified connection, but {0}")]
+    Unverified(String),
     /// The caller lacks a right on this prefix.
     #[error(
         "permission denied: the caller's role must read, and for a change also write, all keys below {0}"

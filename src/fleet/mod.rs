@@ -1,6 +1,9 @@
 //! The state of hosts that members and agents share: replicated records, and reports.
 
 pub(crate) mod history;
+pub(crate) mod hook_keys;
+mod hook_source;
+pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 

@@ -13,6 +13,8 @@ use super::v2::params::{Rejection, percent_decode};
 use super::v2::records::RecordRoute;
 use crate::access::Need;
 use crate::cluster::MemberId;
+use crate::fleet::hook_keys::HOOK_GROUPS_PATH;
+use crate::fleet::renewal::{OWN_RENEWAL_PATH, RENEWALS_PATH};
 use crate::fleet::report::inputs::RENDERING_HOOKS_PATH;
 use crate::fleet::report::{FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH};
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
@@ -26,6 +28,10 @@ pub(super) enum Route<'a> {
     Keys(&'a str),
     /// Transactions.
     Transaction,
+    /// The renewals of a host's announced keys.
+    Renewals,
+    /// The renewal of one announcer, at the daemon of its host.
+    OwnRenewal,
     /// The version of the API.
     Version,
     /// An endpoint for monitoring.
@@ -70,6 +76,8 @@ pub(super) enum Route<'a> {
     Templates,
     /// The hooks with templates, and their inputs.
     RenderingHooks,
+    /// The prefixes from which hosts take hooks.
+    HookGroups,
     /// The followers that have not applied a change of an announcement.
     Followers,
     /// The last failures of a host's hooks.
@@ -155,9 +163,12 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         ENROLMENT_PATH => Some(Route::Enrolment),
         FLEET_PATH => Some(Route::Fleet),
         TEMPLATES_PATH => Some(Route::Templates),
+        HOOK_GROUPS_PATH => Some(Route::HookGroups),
         RENDERING_HOOKS_PATH => Some(Route::RenderingHooks),
         FAILURES_PATH => Some(Route::Failures),
         FOLLOWERS_PATH => Some(Route::Followers),
+        RENEWALS_PATH => Some(Route::Renewals),
+        OWN_RENEWAL_PATH => Some(Route::OwnRenewal),
         "/v2/txn" => Some(Route::Transaction),
         "/v2/snapshot" => Some(Route::Backup),
         "/v2/alarms" => Some(Route::Alarms),
@@ -234,8 +245,13 @@ impl Route<'_> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
             Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
+            Self::Renewals | Self::OwnRenewal => return None,
             Self::Records(route) => return route.need(reads),
-            Self::Templates | Self::RenderingHooks | Self::Followers | Self::Failures => {
+            Self::Templates
+            | Self::RenderingHooks
+            | Self::HookGroups
+            | Self::Followers
+            | Self::Failures => {
                 return None;
             }
             Self::History(route) => return route.need(),
@@ -305,7 +321,9 @@ impl Route<'_> {
             ),
             Self::Records(route) => route.serves(method),
             Self::History(route) => route.serves(method),
-            Self::Transaction | Self::Enrolment => (*method == Method::POST, "POST, OPTIONS"),
+            Self::Transaction | Self::Enrolment | Self::Renewals | Self::OwnRenewal => {
+                (*method == Method::POST, "POST, OPTIONS")
+            }
             Self::Hosts(HostRoute::Revocation(_) | HostRoute::TokenRevocation(_)) => {
                 (*method == Method::PUT, "PUT, OPTIONS")
             }
@@ -326,6 +344,7 @@ impl Route<'_> {
             | Self::ConsoleStatus
             | Self::Templates
             | Self::RenderingHooks
+            | Self::HookGroups
             | Self::Followers
             | Self::Failures
             | Self::Takeover

@@ -119,13 +119,15 @@ impl StandbyPages {
     }
 
     /// Returns whether a redirect would fail: the leader would not know the caller's host, or a caller at the socket would
-    /// lack a certificate of managed TLS, or find the v2 keys off.
+    /// lack a certificate of managed TLS, find the v2 keys off, or distrust hooks from elsewhere.
     fn forwards(&self, source: &Source, path: &str) -> bool {
         let has_keys = route::has_v2_keys(path) || HistoryRoute::parse(path).is_some();
         let needs_socket = (self.proxy.get())
             .is_some_and(|proxy| proxy.upstream.is_managed() || proxy.hides_v2 && has_keys);
+        let reads_hooks = HistoryRoute::parse(path) == Some(HistoryRoute::HookKeys);
+
         RecordRoute::parse(path).is_some_and(RecordRoute::is_own)
-            || needs_socket && matches!(source, Source::Unix { .. })
+            || (needs_socket || reads_hooks) && matches!(source, Source::Unix { .. })
     }
 
     async fn forward(&self, source: &Source, request: &mut Request<Incoming>) -> Reply {

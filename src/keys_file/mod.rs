@@ -73,6 +73,7 @@ impl KeysFile {
                 .map(|(key, found)| (key.clone(), found.value.clone().into()))
                 .collect(),
             file: self.owner.clone(),
+            hook_prefixes: Vec::new(),
         }
     }
 

@@ -8,9 +8,12 @@ use tokio::sync::Semaphore;
 use super::{Refused, Service};
 use crate::access::Principal;
 use crate::api::Api;
+use crate::cluster::Address;
 use crate::fleet::history::{
     AppliedChange, ChangeRefusal, HistoryPage, HistoryQuery, PlannedChange, WantedKeys,
 };
+use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
+use crate::net::tls::Connector;
 use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
 use crate::store::{HistoryCommand, HistoryOrder, Store};
@@ -57,6 +60,33 @@ impl Service {
     ) -> Result<PlannedChange, HistoryFailure> {
         self.search(move |store| store.preview_change(&caller, &wanted))
             .await
+    }
+
+    /// Returns the keys from which a host takes its hooks.
+    pub(crate) async fn read_hook_keys(
+        &self,
+        caller: Principal,
+        query: HookPrefixes,
+    ) -> Result<HookKeys, HistoryFailure> {
+        self.search(move |store| store.read_hook_keys(&caller, &query))
+            .await
+    }
+
+    /// Fails if this member's log crosses a network without verified TLS, where a stranger could add a hook to it.
+    pub(crate) fn check_peers(&self, own_name: &str, tls: &Connector) -> Result<(), ChangeRefusal> {
+        let store = self.applied().store.clone();
+
+        // Accept loopback, because members prove their keys to each other, and the traffic stays on this host.
+        let is_safe = |peer: Address| peer.is_loopback() || tls.is_verifying(&peer);
+        for other in store.members().filter(|other| other.name != own_name) {
+            if !Address::parse(&other.peer_url).is_ok_and(is_safe) {
+                return Err(ChangeRefusal::Unverified(format!(
+                    "the member {own_name} reaches its peer {} without verified TLS",
+                    other.name
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Returns the keyspace that an order is about.

@@ -164,7 +164,8 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
 pub(in crate::http) fn refused_history(refusal: ChangeRefusal) -> Reply {
     use ChangeRefusal as R;
     let status = match refusal {
-        R::Unsupported => StatusCode::NOT_IMPLEMENTED,
+        R::Unsupported | R::NoProofs => StatusCode::NOT_IMPLEMENTED,
+        R::Unverified(_) => StatusCode::PRECONDITION_FAILED,
         R::Denied(_) | R::UndoDenied(_) => StatusCode::UNAUTHORIZED,
         R::Invalid(_) | R::InvalidKey { .. } => StatusCode::BAD_REQUEST,
         R::Unknown(_) => StatusCode::NOT_FOUND,

@@ -73,6 +73,14 @@ pub(crate) async fn list_rendering_hooks(api: &ApiState, caller: &Principal) -> 
     reply::json(report::to_json(&hooks))
 }
 
+/// Returns the prefixes of hooks that the caller may read, with their hosts.
+pub(crate) async fn list_hook_groups(api: &ApiState, caller: &Principal) -> Reply {
+    let reports = &api.administration.reports;
+    reports.gather().await;
+    let groups = api.service.list_hook_groups(caller, reports);
+    reply::json(report::to_json(&groups))
+}
+
 /// Stores the report in a request.
 pub(crate) async fn store(
     api: &ApiState,

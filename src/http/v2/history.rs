@@ -13,6 +13,7 @@ use crate::api::Api;
 use crate::fleet::history::{
     ApplyRequest, ChangeRefusal, HISTORY_PATH, HistoryQuery, TrackedPrefix, WantedKeys,
 };
+use crate::fleet::hook_keys::HookPrefixes;
 use crate::http::ApiState;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
@@ -29,6 +30,7 @@ pub(in crate::http) struct HiddenV2;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HistoryRoute {
     List,
+    HookKeys,
     Diff,
     Apply,
     Undo,
@@ -41,6 +43,7 @@ impl HistoryRoute {
     pub(crate) fn parse(path: &str) -> Option<Self> {
         Some(match path.strip_prefix(HISTORY_PATH)? {
             "" => Self::List,
+            "/hooks" => Self::HookKeys,
             "/diff" => Self::Diff,
             "/apply" => Self::Apply,
             "/undo" => Self::Undo,
@@ -57,7 +60,7 @@ impl HistoryRoute {
 
     /// Returns whether it serves a method, and the methods that it does.
     pub(crate) fn serves(self, method: &Method) -> (bool, &'static str) {
-        if self == Self::List {
+        if matches!(self, Self::List | Self::HookKeys) {
             (method == Method::GET, "GET, OPTIONS")
         } else {
             (method == Method::POST, "POST, OPTIONS")
@@ -76,7 +79,7 @@ pub(crate) async fn handle(
         Ok(key) => key,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };
-    if route != HistoryRoute::List && !body::is_json(request.headers()) {
+    if request.method() == Method::POST && !body::is_json(request.headers()) {
         return reply::rejected(Rejection::NotJson, api.index());
     }
     match respond(api, route, caller, (request, body), key).await {
@@ -101,6 +104,15 @@ async fn respond(
             let mut page = service.read_history(caller, query, hides_v2).await?;
             page.caller = find_author_or_member().by;
             return encode(page).await;
+        }
+        HistoryRoute::HookKeys => {
+            let query = HookPrefixes::parse(request.uri().query().unwrap_or_default());
+            let query = query.ok_or_else(|| {
+                ChangeRefusal::Invalid("the query takes api, and at least one prefix".to_owned())
+            })?;
+            check_keyspace(hides_v2.then_some(query.api))?;
+            service.check_peers(&api.member.name, &api.member.tls)?;
+            return encode(service.read_hook_keys(caller, query).await?).await;
         }
         HistoryRoute::Diff => {
             let wanted: WantedKeys = parse(body).await?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::codec::decode_record;
 use super::keys::to_path;
 use super::record::{AuditRecord, RecordClass, has_values};
-use crate::access::Author;
+use crate::access::{Author, Principal};
 use crate::api::Api;
 use crate::fleet::history::{ByteString, ChangeRefusal, UndoRequest};
 use crate::fleet::rollout::KeyScope;
@@ -83,11 +83,11 @@ impl Store {
         id: u64,
         events: &mut Vec<Arc<Event>>,
     ) -> bool {
-        let Ok(mut record) = self.plan_automatic_undo(id) else {
+        let Ok((mut record, author)) = self.plan_automatic_undo(id) else {
             return false;
         };
 
-        self.write_keys(&mut record, events);
+        self.write_keys(&mut record, &author, events);
         self.append_record(record);
         true
     }
@@ -106,7 +106,8 @@ impl Store {
             .rev()
     }
 
-    fn plan_automatic_undo(&self, id: u64) -> Result<AuditRecord, ChangeRefusal> {
+    /// Returns the record of the undo, and the caller whose rights it uses.
+    fn plan_automatic_undo(&self, id: u64) -> Result<(AuditRecord, Principal), ChangeRefusal> {
         let undone = self.audit.find(id).ok_or(ChangeRefusal::Outdated)?;
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
@@ -118,13 +119,14 @@ impl Store {
 
         let record = self.plan_undo(&author, &request)?;
         self.check_space_for(&record)?;
-        Ok(AuditRecord {
+        let record = AuditRecord {
             author: Author {
                 time: self.read_wall_clock() / 1_000_000_000,
                 ..undone.author
             },
             ..record
-        })
+        };
+        Ok((record, author))
     }
 
     /// Returns whether a wanted v2 key at or below `root` was written after an index, and does not expire.
@@ -187,7 +189,7 @@ fn to_change(record: AuditRecord) -> KeyChange {
     let keys = record
         .keys
         .iter()
-        .filter(|diff| diff.before != diff.after || !has_values(diff))
+        .filter(|diff| diff.before != diff.after || diff.is_rewrite() || !has_values(diff))
         .map(|diff| {
             let values = ValueChange {
                 before: digest(&diff.before),

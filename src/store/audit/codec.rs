@@ -1,5 +1,7 @@
 //! The encodings of authors, of the command of the audit log, and of its records.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::record::{AuditRecord, RecordClass, weigh};
@@ -17,10 +19,12 @@ use crate::store::mvcc::codec::{caller, put_caller};
 /// The first bytes of its records in an image, after those of the v3 state.
 pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
+pub(super) const PROOF: u8 = 7;
 
-/// The numbers of the two forms of an apply. The second one exists from cluster version 6 on.
+/// The numbers of the forms of an apply. Each extends the one before, and the last two exist from cluster version 6 on.
 const APPLY: u8 = 1;
 const APPLY_WITH_OPTIONS: u8 = 5;
+const APPLY_WITH_HOOKS: u8 = 6;
 
 /// Puts an author before the body of a command, unless that has one.
 pub(crate) fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
@@ -50,7 +54,9 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     match &command.order {
         HistoryOrder::Apply(request) => {
             let wanted = &request.wanted;
-            let order = if request.needs_version_6() {
+            let order = if !wanted.hook_prefixes.is_empty() {
+                APPLY_WITH_HOOKS
+            } else if request.needs_version_6() {
                 APPLY_WITH_OPTIONS
             } else {
                 APPLY
@@ -63,9 +69,12 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
                 put_bytes(out, value);
             }
             put_bytes(out, wanted.file.as_bytes());
+            if order == APPLY_WITH_HOOKS {
+                put_texts(out, &wanted.hook_prefixes);
+            }
             put_option(out, request.expect.as_ref().map(String::as_bytes));
             put_bytes(out, request.message.as_bytes());
-            if order == APPLY_WITH_OPTIONS {
+            if order != APPLY {
                 out.extend([request.undo_on_failure, request.secret].map(u8::from));
             }
         }
@@ -88,20 +97,27 @@ pub(in crate::store) fn decode_history_command(
     reader.byte()?;
     let (token, caller) = (read_token(reader)?, caller(reader)?);
     let order = match reader.byte()? {
-        order @ (APPLY | APPLY_WITH_OPTIONS) => HistoryOrder::Apply(ApplyRequest {
-            wanted: WantedKeys {
-                api: read_api(reader)?,
-                prefixes: read_list(reader, read_text)?,
-                keys: read_list(reader, |reader| {
-                    Ok((read_text(reader)?, ByteString(reader.value()?)))
-                })?,
-                file: read_text(reader)?,
-            },
-            expect: reader.flag()?.then(|| read_text(reader)).transpose()?,
-            message: read_text(reader)?,
-            undo_on_failure: order == APPLY_WITH_OPTIONS && reader.flag()?,
-            secret: order == APPLY_WITH_OPTIONS && reader.flag()?,
-        }),
+        order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS) => {
+            HistoryOrder::Apply(ApplyRequest {
+                wanted: WantedKeys {
+                    api: read_api(reader)?,
+                    prefixes: read_list(reader, read_text)?,
+                    keys: read_list(reader, |reader| {
+                        Ok((read_text(reader)?, ByteString(reader.value()?)))
+                    })?,
+                    file: read_text(reader)?,
+                    hook_prefixes: if order == APPLY_WITH_HOOKS {
+                        read_list(reader, read_text)?
+                    } else {
+                        Vec::new()
+                    },
+                },
+                expect: reader.flag()?.then(|| read_text(reader)).transpose()?,
+                message: read_text(reader)?,
+                undo_on_failure: order != APPLY && reader.flag()?,
+                secret: order != APPLY && reader.flag()?,
+            })
+        }
         2 => HistoryOrder::Undo(UndoRequest {
             force: reader.flag()?,
             id: reader.number()?,
@@ -152,6 +168,12 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
         if let Some(caller) = &record.undo_as {
             put_caller(out, caller);
         }
+
+        if !record.proven_before.is_empty() {
+            for diff in &record.keys {
+                out.push(record.proven_before.contains(&diff.key).into());
+            }
+        }
     }
     encoded.into_boxed_slice().into()
 }
@@ -187,11 +209,19 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
         })?,
         since: None,
         undo_as: None,
+        proven_before: BTreeSet::new(),
     };
 
     if reader.left() > 0 {
         record.since = Some(reader.number()?);
         record.undo_as = reader.flag()?.then(|| caller(reader)).transpose()?;
+    }
+    if reader.left() > 0 {
+        for diff in &record.keys {
+            if reader.flag()? {
+                record.proven_before.insert(diff.key.clone());
+            }
+        }
     }
     whole.end()?;
     Ok(record)
@@ -253,6 +283,6 @@ pub(super) fn read_id(reader: &mut Reader<'_>) -> Result<Option<u64>, Malformed>
     Ok(Some(reader.number()?).filter(|id| *id > 0))
 }
 
-fn read_api(reader: &mut Reader<'_>) -> Result<Api, Malformed> {
+pub(super) fn read_api(reader: &mut Reader<'_>) -> Result<Api, Malformed> {
     Ok(if reader.flag()? { Api::V3 } else { Api::V2 })
 }

@@ -2,8 +2,11 @@
 
 use bytes::Bytes;
 
-use super::codec::{HEAD, RECORD, decode_record, put_token, read_id, read_text, read_token};
+use super::codec::{
+    HEAD, PROOF, RECORD, decode_record, put_token, read_api, read_id, read_text, read_token,
+};
 use super::log::{AuditLog, PrefixOwner};
+use super::proofs::Proofs;
 use super::record::AuditRecord;
 use crate::api::Api;
 use crate::fleet::history::AppliedChange;
@@ -15,7 +18,13 @@ impl AuditLog {
         self.is_used().then(|| {
             let [keys, administration, routine] = self.queues.each_ref().map(|queue| queue.hash);
             let head = hash::bytes(&encode_head(self));
-            hash::numbers([head, keys, administration, routine])
+            let records = hash::numbers([head, keys, administration, routine]);
+
+            // Keep the hash of cluster version 5 while there is no proof.
+            match self.proofs.each_ref().map(Proofs::hash) {
+                [None, None] => records,
+                [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
+            }
         })
     }
 
@@ -25,12 +34,14 @@ impl AuditLog {
         let records = self.list_after(0).into_iter();
         (head.into_iter())
             .chain(records.map(|(_, encoded)| encoded.clone()))
+            .chain(self.encode_proofs(Api::V2))
+            .chain(self.encode_proofs(Api::V3))
             .collect()
     }
 
     /// Returns whether a record of an image, after the events, is one of [`AuditLog::to_image`].
     pub(in crate::store) fn has_image_record(record: &[u8]) -> bool {
-        matches!(record, [HEAD | RECORD, ..])
+        matches!(record, [HEAD | RECORD | PROOF, ..])
     }
 
     /// Checks such a record, and adds it if `keeps`.
@@ -42,6 +53,10 @@ impl AuditLog {
         if let [HEAD, fields @ ..] = bytes {
             return self.read_head(Reader::new(fields));
         }
+        if let [PROOF, fields @ ..] = bytes {
+            return self.read_proof(Reader::new(fields), keeps);
+        }
+
         let encoded = Bytes::copy_from_slice(bytes);
         let AuditRecord { class, id, .. } = decode_record(&encoded)?;
         if !(1..=self.last_id).contains(&id) || !self.list_after(id - 1).is_empty() {
@@ -51,6 +66,29 @@ impl AuditLog {
             self.push(class, id, encoded);
         }
         Ok(())
+    }
+
+    fn encode_proofs(&self, api: Api) -> impl Iterator<Item = Bytes> {
+        self.proofs[api as usize].iter().map(move |(key, version)| {
+            let mut encoded = vec![PROOF, api as u8];
+            put_bytes(&mut encoded, key);
+            put_number(&mut encoded, *version);
+            encoded.into()
+        })
+    }
+
+    fn read_proof(&mut self, mut fields: Reader<'_>, keeps: bool) -> Result<(), Malformed> {
+        if !self.is_used() {
+            return Err(Malformed("a proof comes before the recorded changes"));
+        }
+
+        let api = read_api(&mut fields)?;
+        let key = fields.value()?;
+        let version = fields.number()?;
+        if keeps {
+            self.proofs[api as usize].set(&key, Some(version));
+        }
+        fields.end()
     }
 
     fn read_head(&mut self, mut fields: Reader<'_>) -> Result<(), Malformed> {

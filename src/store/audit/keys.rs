@@ -158,11 +158,22 @@ impl Store {
         prefix: &str,
         budget: &mut usize,
     ) -> Option<Vec<(ByteString, StoredKey)>> {
+        self.list_visible(api, prefix, false, budget)
+    }
+
+    /// Returns the keys below a prefix that are not hidden, with a budget as in [`Store::list_owned`].
+    pub(super) fn list_visible(
+        &self,
+        api: Api,
+        prefix: &str,
+        includes_temporary: bool,
+        budget: &mut usize,
+    ) -> Option<Vec<(ByteString, StoredKey)>> {
         let mut found = Vec::new();
         if api == Api::V3 {
             for version in self.keyspace().list_current(&to_range(prefix)) {
                 *budget = budget.checked_sub(1)?;
-                if version.lease == 0 {
+                if version.lease == 0 || includes_temporary {
                     let key = ByteString(version.key.clone());
                     found.push((key, StoredKey::from_version(version)));
                 }
@@ -173,7 +184,7 @@ impl Store {
         while let Some(directory) = directories.pop() {
             for (path, node) in self.tree.children(&directory) {
                 *budget = budget.checked_sub(1)?;
-                if path.is_hidden() || node.deadline.is_some() {
+                if path.is_hidden() || node.deadline.is_some() && !includes_temporary {
                     continue;
                 }
                 match StoredKey::from_node(node) {

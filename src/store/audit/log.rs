@@ -8,6 +8,7 @@ use imbl::Vector;
 
 use super::codec;
 use super::prefixes::{PrefixSet, is_at_or_below, list_ancestors};
+use super::proofs::Proofs;
 use super::record::{AuditRecord, RecordClass};
 use crate::access::Author;
 use crate::api::Api;
@@ -64,6 +65,8 @@ pub(in crate::store) struct AuditLog {
     pub(super) head: Arc<AuditHead>,
     /// By [`RecordClass`].
     pub(super) queues: Arc<[RecordQueue; 3]>,
+    /// By [`Api`].
+    pub(super) proofs: [Proofs; 2],
 }
 
 impl AuditLog {

@@ -5,12 +5,14 @@
 //! - `writes`, `administration`: the records of other commands.
 //! - `command`: an apply or an undo. `plan`: the difference that it makes. `order`: carrying it out.
 //! - `preview`: that difference as users see it. `changes`: the records as the coordinator reads them, and its undo.
+//! - `proofs`: the values that have an authenticated author. `hook_keys`: the listing that tells hosts of that.
 //! - `query`: the records as a reader may see them. `codec`, `image`: the encodings.
 
 mod administration;
 mod changes;
 pub(super) mod codec;
 mod command;
+mod hook_keys;
 mod image;
 mod keys;
 mod log;
@@ -18,6 +20,7 @@ mod order;
 mod plan;
 mod prefixes;
 mod preview;
+mod proofs;
 mod query;
 mod record;
 #[cfg(test)]

@@ -66,7 +66,7 @@ impl Store {
         };
         let api = record.api;
         let describe = |verb, prefix: &str| AdminAction::new(verb, &api.label(to_shown(prefix)));
-        self.write_keys(&mut record, events);
+        self.write_keys(&mut record, &command.caller, events);
 
         let mut result = count_keys(&record.keys);
         result.index = self.position_in(api);
@@ -95,6 +95,7 @@ impl Store {
                 }
             }
             HistoryOrder::Untrack(TrackedPrefix { prefix, .. }) => {
+                self.drop_void_proofs(api);
                 self.audit.untrack(api, prefix);
                 result.id = self.record_action(describe("untrack", prefix), author, id);
             }
@@ -106,13 +107,21 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Writes the keys of a planned change, and notes the index before that in its record.
-    pub(super) fn write_keys(&mut self, record: &mut AuditRecord, events: &mut Vec<Arc<Event>>) {
+    /// Writes the keys of a planned change, and notes the index and the proofs from before that in its record.
+    pub(super) fn write_keys(
+        &mut self,
+        record: &mut AuditRecord,
+        caller: &Principal,
+        events: &mut Vec<Arc<Event>>,
+    ) {
         record.since = Some(self.position_in(record.api));
+        record.proven_before = self.list_proven(record);
+
         match record.api {
             Api::V2 => self.change_tree(record, events),
             Api::V3 => self.change_keyspace(&record.keys),
         }
+        self.prove_order(record, caller);
     }
 
     /// Returns the record of the keys that a command changes.
@@ -160,6 +169,10 @@ impl Store {
         }
 
         let wanted = &request.wanted;
+        if !wanted.hook_prefixes.is_empty() && !self.has_coordinator() {
+            return Err(ChangeRefusal::NoProofs);
+        }
+
         let planned = self.compare_prefixes(caller, Permission::ReadWrite, wanted)?;
         if (request.expect.as_ref()).is_some_and(|state| *state != planned.state) {
             return Err(ChangeRefusal::Outdated);

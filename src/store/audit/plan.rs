@@ -20,6 +20,9 @@ use crate::store::{Path, Store};
 /// The number of keys and directories that one change compares, or restores. The member sends no heartbeat meanwhile.
 const COMPARED_MAX: usize = 50_000;
 
+/// The number of prefixes of hooks in one change. Each key is compared with all of them.
+const HOOK_PREFIXES_MAX: usize = 1024;
+
 const PREFIX_BYTES_MAX: usize = 1024;
 
 /// The number of keys that the refusal of an undo names.
@@ -68,7 +71,11 @@ impl Store {
             if let Some(modified) = modified {
                 state = hash::numbers([state, hash::bytes(&key), modified]);
             }
-            if let Some(mut diff) = compare(key, before, after) {
+
+            let rewrite = before
+                .as_ref()
+                .and_then(|stored| self.plan_rewrite(caller, wanted, &key, stored));
+            if let Some(mut diff) = compare(key, before, after).or(rewrite) {
                 let file = modified.and_then(|at| known.find_file(&diff.key.to_text(), at));
                 let other = file.filter(|file| *file != wanted.file && !diff.was_temporary);
                 diff.other_file = other.map(str::to_owned);
@@ -97,6 +104,30 @@ impl Store {
         })
     }
 
+    /// Returns the write that gives a hook's present value a proof, if that is missing and the caller can give one.
+    fn plan_rewrite(
+        &self,
+        caller: &Principal,
+        wanted: &WantedKeys,
+        key: &ByteString,
+        stored: &StoredKey,
+    ) -> Option<KeyDiff> {
+        let is_hook = wanted
+            .hook_prefixes
+            .iter()
+            .any(|prefix| is_at_or_below(key, prefix));
+        if !is_hook || !self.can_prove(caller) || self.is_proven(wanted.api, key, stored) {
+            return None;
+        }
+
+        Some(KeyDiff {
+            key: key.clone(),
+            before: Some(stored.value.clone()),
+            after: Some(stored.value.clone()),
+            ..KeyDiff::default()
+        })
+    }
+
     /// Returns the record of the change that restores the values from before another.
     pub(super) fn plan_undo(
         &self,
@@ -114,6 +145,8 @@ impl Store {
                     Some(inverse) => keys.push(inverse),
                     // The key to remove has got a TTL or a lease since.
                     None if diff.before.is_none() => changed.push(diff.key),
+                    // Write it once more, so that it gets its earlier proof or none.
+                    None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }
             } else {
@@ -284,6 +317,10 @@ pub(super) fn check_prefix(api: Api, prefix: &str) -> Result<(), ChangeRefusal> 
 }
 
 fn collect_prefixes(wanted: &WantedKeys) -> Result<PrefixSet, ChangeRefusal> {
+    if wanted.hook_prefixes.len() > HOOK_PREFIXES_MAX {
+        let why = format!("a change has at most {HOOK_PREFIXES_MAX} prefixes of hooks: split it");
+        return Err(ChangeRefusal::Invalid(why));
+    }
     if !(1..=PREFIXES_MAX).contains(&wanted.prefixes.len()) {
         let why = format!("a change needs 1 to {PREFIXES_MAX} prefixes");
         return Err(ChangeRefusal::Invalid(why));

@@ -1,8 +1,10 @@
 //! One record of the audit log.
 
+use std::collections::BTreeSet;
+
 use crate::access::{Author, Principal};
 use crate::api::Api;
-use crate::fleet::history::KeyDiff;
+use crate::fleet::history::{ByteString, KeyDiff};
 
 /// The size of the keys and values of one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
@@ -40,6 +42,8 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The caller with whose rights the change is undone if it fails.
     pub(super) undo_as: Option<Principal>,
+    /// The keys whose earlier values had a proof of their author, which an undo restores.
+    pub(super) proven_before: BTreeSet<ByteString>,
 }
 
 impl RecordClass {

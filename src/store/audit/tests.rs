@@ -1,6 +1,7 @@
 //! Tests of the audit log, through encoded entries.
 
 mod changes;
+mod proofs;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -112,6 +113,7 @@ impl Site {
                 .map(|&(key, value)| (key.to_owned(), value.into()))
                 .collect(),
             file: "site.yaml".to_owned(),
+            hook_prefixes: Vec::new(),
         };
         let (expect, message) = (None, "why".to_owned());
         self.order(HistoryOrder::Apply(ApplyRequest {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use super::keys::{StoredKey, compare};
+use super::proofs::{Authorship, WrittenKey};
 use super::record::{AuditRecord, RECORD_BYTES_MAX, weigh};
 use crate::access::Author;
 use crate::api::Api;
@@ -127,16 +128,21 @@ impl Store {
             .collect();
         paths.sort_by(|one, other| one.text().cmp(other.text()));
         paths.dedup();
-        let mut diffs = paths.into_iter().filter_map(|path| {
+        let written = paths.into_iter().map(|path| {
             let before = (earlier.as_ref()).map_or(own.as_ref(), |nodes| nodes.get(path));
             let [before, after] =
                 [before, self.tree.get(path)].map(|node| node.and_then(StoredKey::from_node));
-            compare(path.text().into(), before, after)
+            WrittenKey {
+                key: path.text().into(),
+                before,
+                after,
+            }
         });
+        let written = written.collect();
+
         let is_expiry = matches!(command, Command::Expire);
         let action = if is_expiry { "expire" } else { "write" };
-        let record = collect_record(Api::V2, action, &mut diffs);
-        drop(diffs);
+        let record = self.settle_write(Api::V2, action, written, find_authorship(command));
         self.append_write(record, since, author, entry.id);
         Ok(outcome)
     }
@@ -178,15 +184,44 @@ impl Store {
             .collect();
         keys.sort();
         keys.dedup();
-        let mut diffs = keys.into_iter().filter_map(|key| {
+        let written = keys.into_iter().map(|key| {
             let [before, after] = [earlier, earlier + 1]
                 .map(|revision| keyspace.find_at(key, revision).map(StoredKey::from_version));
-            compare(ByteString(key.clone()), before, after)
+            WrittenKey {
+                key: ByteString(key.clone()),
+                before,
+                after,
+            }
         });
-        let record = collect_record(Api::V3, "write", &mut diffs);
-        drop(diffs);
+        let written = written.collect();
+
+        let authorship = if matches!(operation, Operation::Kv(Op::Put(put)) if !put.ignore_value) {
+            Authorship::AllValues
+        } else {
+            Authorship::ChangedValues
+        };
+        let record = self.settle_write(Api::V3, "write", written, authorship);
         self.append_write(record, earlier.unsigned_abs(), author, id);
         Ok(reply)
+    }
+
+    /// Updates the proofs of the written keys, and returns the record of those that have changed.
+    fn settle_write(
+        &mut self,
+        api: Api,
+        action: &str,
+        written: Vec<WrittenKey>,
+        authorship: Authorship,
+    ) -> AuditRecord {
+        let proven_before = self.prove_write(api, &written, authorship);
+        let mut diffs = written
+            .into_iter()
+            .filter_map(|WrittenKey { key, before, after }| compare(key, before, after));
+
+        AuditRecord {
+            proven_before,
+            ..collect_record(api, action, &mut diffs)
+        }
     }
 
     fn append_write(
@@ -204,6 +239,26 @@ impl Store {
                 ..record
             });
         }
+    }
+}
+
+fn find_authorship(command: &Command) -> Authorship {
+    let Command::Checked { command, .. } = command else {
+        return Authorship::None;
+    };
+
+    let write = if let Command::Once { command, .. } = &**command {
+        command
+    } else {
+        command
+    };
+    if matches!(
+        **write,
+        Command::Set { .. } | Command::CompareAndSwap { .. }
+    ) {
+        Authorship::AllValues
+    } else {
+        Authorship::ChangedValues
     }
 }
 

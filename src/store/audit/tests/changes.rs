@@ -12,6 +12,7 @@ fn to_wanted(api: Api, file: &str, prefix: &str, value: &str) -> WantedKeys {
         prefixes: vec![prefix.to_owned()],
         keys: vec![(format!("{prefix}/a"), value.into())],
         file: file.to_owned(),
+        hook_prefixes: Vec::new(),
     }
 }
 

@@ -1,0 +1,128 @@
+//! The requests and responses about hooks that are stored in keys.
+
+use serde::{Deserialize, Serialize};
+
+use super::history::ByteString;
+pub(crate) use super::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
+use crate::api::Api;
+
+/// The path at which a host reads its [`HookKeys`].
+pub(crate) const HOOK_KEYS_PATH: &str = "/v2/history/hooks";
+
+/// The path of the list of [`HookGroup`]s.
+pub(crate) const HOOK_GROUPS_PATH: &str = "/v2/fleet/hook-prefixes";
+
+/// The prefixes from which a host takes hooks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HookPrefixes {
+    pub(crate) api: Api,
+    /// The prefixes, without a final slash.
+    pub(crate) prefixes: Vec<String>,
+}
+
+/// The keys below some [`HookPrefixes`] at one moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HookKeys {
+    /// The index or revision of the store.
+    pub(crate) index: u64,
+    /// The keys, sorted.
+    pub(crate) keys: Vec<HookKey>,
+}
+
+/// A key that holds a hook file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HookKey {
+    pub(crate) key: String,
+    pub(crate) value: ByteString,
+    /// The index or revision of its last write.
+    pub(crate) modified: u64,
+    /// The reason why no host may run it. The field is required, so that its absence never passes for a proof.
+    #[serde(deserialize_with = "Option::deserialize")]
+    pub(crate) distrust: Option<Distrust>,
+}
+
+/// The reason why the value of a key is not trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Distrust {
+    #[error("it has a TTL or a lease; write it with etcdctl apply")]
+    Temporary,
+    #[error(
+        "it was not written under access control; enable that, review the hook, and write it again with etcdctl apply"
+    )]
+    NoAccessControl,
+    #[error(
+        "its prefix is not tracked, so its author is unknown; review the hook, and write it with etcdctl apply"
+    )]
+    Untracked,
+    #[error(
+        "nothing proves that an authenticated caller wrote it while access control was on; review the hook, and write it \
+         again with etcdctl apply"
+    )]
+    #[serde(other)]
+    Unproven,
+}
+
+/// A prefix of hooks, with the hosts that take their hooks from it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HookGroup {
+    pub(crate) api: Api,
+    pub(crate) prefix: String,
+    pub(crate) hosts: Vec<GroupHost>,
+    /// Whether the hooks that the caller applies get a proof of their author.
+    pub(crate) trusts_caller: bool,
+    /// Whether callers without credentials may write below it.
+    pub(crate) is_open_to_guests: bool,
+    /// The roles of workers that may write below it. Only root is told.
+    pub(crate) worker_roles: Vec<String>,
+}
+
+/// A host of a [`HookGroup`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupHost {
+    pub(crate) name: String,
+    pub(crate) address: Option<String>,
+    /// Whether it has proven its name, and may read the prefix. Only then can its report block a change.
+    pub(crate) is_trusted: bool,
+    /// The reason why it takes no change now.
+    pub(crate) fault: Option<String>,
+    /// The names of its local hooks, which win over those from keys.
+    pub(crate) local_hooks: Vec<String>,
+    /// The keys below the prefix whose hooks it runs.
+    pub(crate) hook_keys: Vec<String>,
+}
+
+impl HookPrefixes {
+    /// Returns it as a query string.
+    pub(crate) fn encode(&self) -> String {
+        form_urlencoded::Serializer::new(String::new())
+            .append_pair("api", self.api.name())
+            .extend_pairs(self.prefixes.iter().map(|prefix| ("prefix", prefix)))
+            .finish()
+    }
+
+    /// Parses a query string. Returns none if it has no prefix, or an unknown parameter.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let mut query = Self::default();
+
+        for (name, value) in form_urlencoded::parse(text.as_bytes()) {
+            match &*name {
+                "api" => query.api = Api::from_name(&value)?,
+                "prefix" => query.prefixes.push(value.trim_end_matches('/').to_owned()),
+                _ => return None,
+            }
+        }
+        (!query.prefixes.is_empty()).then_some(query)
+    }
+}
+
+/// Returns the name of the hook in a key.
+pub(crate) fn to_hook_name(key: &str) -> &str {
+    let file = key.rsplit_once('/').map_or(key, |(_, file)| file);
+
+    file.strip_suffix(".yaml")
+        .or_else(|| file.strip_suffix(".yml"))
+        .unwrap_or(file)
+}

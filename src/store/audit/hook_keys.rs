@@ -1,0 +1,83 @@
+//! The keys from which hosts take hooks, each with the verdict on its author.
+
+use std::collections::BTreeMap;
+
+use super::keys::StoredKey;
+use super::plan::{check_prefix, refuse};
+use crate::access::Principal;
+use crate::access::ranges::Permission;
+use crate::api::Api;
+use crate::fleet::history::{APPLY_BYTES_MAX, ChangeRefusal};
+use crate::fleet::hook_keys::{Distrust, HookKey, HookKeys, HookPrefixes};
+use crate::store::Store;
+
+/// The number of keys and directories below all prefixes of one host.
+const LISTED_MAX: usize = 4096;
+
+impl Store {
+    /// Reads the keys below some prefixes, for a caller that must be allowed to read all of them.
+    pub(crate) fn read_hook_keys(
+        &self,
+        caller: &Principal,
+        query: &HookPrefixes,
+    ) -> Result<HookKeys, ChangeRefusal> {
+        if !self.has_coordinator() {
+            return Err(ChangeRefusal::NoProofs);
+        }
+
+        let api = query.api;
+        let rights = self.rights_in(api, caller);
+        let mut budget = LISTED_MAX;
+        let mut bytes = 0;
+        let mut found = BTreeMap::new();
+
+        for prefix in &query.prefixes {
+            check_prefix(api, prefix)?;
+            if !rights.permits_prefix(Permission::Read, prefix) {
+                return Err(ChangeRefusal::Denied(prefix.clone()));
+            }
+
+            let too_large = || {
+                let reason = format!(
+                    "a host takes at most {LISTED_MAX} keys and {APPLY_BYTES_MAX} bytes as hooks; keep other keys elsewhere"
+                );
+                refuse(prefix, &reason)
+            };
+            for (key, stored) in self
+                .list_visible(api, prefix, true, &mut budget)
+                .ok_or_else(too_large)?
+            {
+                bytes += key.len() + stored.value.len();
+                found.insert(key, stored);
+            }
+            if bytes > APPLY_BYTES_MAX {
+                return Err(too_large());
+            }
+        }
+
+        let keys = found.into_iter().map(|(key, stored)| HookKey {
+            distrust: self.find_distrust(api, &key, &stored),
+            key: key.to_text().into_owned(),
+            modified: stored.modified,
+            value: stored.value,
+        });
+        Ok(HookKeys {
+            index: self.position_in(api),
+            keys: keys.collect(),
+        })
+    }
+
+    fn find_distrust(&self, api: Api, key: &[u8], stored: &StoredKey) -> Option<Distrust> {
+        if self.is_proven(api, key, stored) {
+            None
+        } else if !self.access.enabled {
+            Some(Distrust::NoAccessControl)
+        } else if stored.is_temporary {
+            Some(Distrust::Temporary)
+        } else if self.audit.tracked(api).find(key).is_none() {
+            Some(Distrust::Untracked)
+        } else {
+            Some(Distrust::Unproven)
+        }
+    }
+}

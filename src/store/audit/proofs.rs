@@ -1,0 +1,180 @@
+//! The proofs that an authenticated caller wrote the current value of a key while access control was on.
+//!
+//! They exist from cluster version 6 on, and only tracked keys get one. A proof names one version of its key, so any write that
+//! does not renew it makes it void. Proofs are kept apart from the records, and outlast them.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use imbl::OrdMap;
+
+use super::keys::StoredKey;
+use super::prefixes::list_ancestors;
+use super::record::AuditRecord;
+use crate::access::{Need, Principal};
+use crate::api::Api;
+use crate::fleet::history::ByteString;
+use crate::store::Store;
+use crate::store::encoding::hash;
+
+/// The proven keys of one keyspace, each with the index or revision of its proven version.
+#[derive(Clone, Default)]
+pub(super) struct Proofs {
+    versions: OrdMap<Bytes, u64>,
+    hash: u64,
+}
+
+/// A key that an ordinary write may have changed.
+pub(super) struct WrittenKey {
+    pub(super) key: ByteString,
+    pub(super) before: Option<StoredKey>,
+    pub(super) after: Option<StoredKey>,
+}
+
+/// The part that a caller has in the values after an ordinary write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Authorship {
+    /// The access rules were not checked, as for a member's own command.
+    None,
+    /// The write may have kept a value that its caller has never seen, as a refresh does.
+    ChangedValues,
+    AllValues,
+}
+
+impl Proofs {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &u64)> {
+        self.versions.iter()
+    }
+
+    /// Returns its hash, unless it is empty.
+    pub(super) fn hash(&self) -> Option<u64> {
+        (!self.versions.is_empty()).then_some(self.hash)
+    }
+
+    /// Sets or removes the proof of a key.
+    pub(super) fn set(&mut self, key: &[u8], version: Option<u64>) {
+        let hash_of = |version| hash::numbers([hash::bytes(key), version]);
+
+        // Copy the key, because it may share the buffer of a whole request.
+        let old = match version {
+            Some(version) => self.versions.insert(Bytes::copy_from_slice(key), version),
+            None => self.versions.remove(key),
+        };
+        self.hash = self.hash.wrapping_sub(old.map_or(0, hash_of));
+        self.hash = self.hash.wrapping_add(version.map_or(0, hash_of));
+    }
+}
+
+impl Store {
+    /// Returns whether a version of a key has a proof.
+    pub(super) fn is_proven(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
+        let proven = self.audit.proofs[api as usize].versions.get(key);
+        !stored.is_temporary && proven == Some(&stored.modified)
+    }
+
+    /// Returns whether the values that a caller applies now get a proof.
+    pub(crate) fn can_prove(&self, caller: &Principal) -> bool {
+        self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
+    }
+
+    /// Lists the keys of a planned change whose present values have a proof.
+    pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
+        let keys = record.keys.iter().map(|diff| &diff.key);
+        keys.filter(|key| self.has_proven_value(record.api, key))
+            .cloned()
+            .collect()
+    }
+
+    /// Updates the proofs after an apply or an undo has written its keys.
+    pub(super) fn prove_order(&mut self, record: &AuditRecord, caller: &Principal) {
+        // The caller of an undo is not the author of the values, so they only get their earlier proofs back.
+        let restored = record
+            .undoes
+            .map(|id| self.audit.find(id).unwrap_or_default().proven_before);
+
+        for diff in &record.keys {
+            let has_author = restored
+                .as_ref()
+                .is_none_or(|keys| keys.contains(&diff.key));
+            let mut version = None;
+            if has_author && self.can_prove(caller) {
+                let stored = self.find_stored(record.api, &diff.key);
+                version = stored.map(|stored| stored.modified);
+            }
+            self.audit.proofs[record.api as usize].set(&diff.key, version);
+        }
+    }
+
+    /// Updates the proofs after an ordinary write. Returns the keys that had a proof before.
+    pub(super) fn prove_write(
+        &mut self,
+        api: Api,
+        written: &[WrittenKey],
+        authorship: Authorship,
+    ) -> BTreeSet<ByteString> {
+        let mut proven_before = BTreeSet::new();
+        if !self.has_coordinator() {
+            return proven_before;
+        }
+
+        for WrittenKey { key, before, after } in written {
+            let was_proven = before
+                .as_ref()
+                .is_some_and(|old| self.is_proven(api, key, old));
+            if was_proven {
+                proven_before.insert(key.clone());
+            }
+
+            let permanent = after.as_ref().filter(|new| !new.is_temporary);
+            let proven = permanent.filter(|new| {
+                let keeps_value = before.as_ref().is_some_and(|old| old.value == new.value);
+                let is_from_caller = match authorship {
+                    Authorship::None => false,
+                    Authorship::ChangedValues => !keeps_value,
+                    // The repetition of a request with an idempotency key succeeds without writing.
+                    Authorship::AllValues => before
+                        .as_ref()
+                        .is_none_or(|old| old.modified != new.modified),
+                };
+                was_proven && keeps_value || is_from_caller && self.excludes_guests(api, key)
+            });
+            self.audit.proofs[api as usize].set(key, proven.map(|new| new.modified));
+        }
+        proven_before
+    }
+
+    /// Removes the proofs that writes below untracked prefixes have made void.
+    pub(super) fn drop_void_proofs(&mut self, api: Api) {
+        let proofs = self.audit.proofs[api as usize].clone();
+
+        for (key, _) in proofs.iter() {
+            let is_tracked = self.audit.tracked(api).find(key).is_some();
+            if !is_tracked && !self.has_proven_value(api, key) {
+                self.audit.proofs[api as usize].set(key, None);
+            }
+        }
+    }
+
+    fn has_proven_value(&self, api: Api, key: &[u8]) -> bool {
+        self.find_stored(api, key)
+            .is_some_and(|stored| self.is_proven(api, key, &stored))
+    }
+
+    /// Returns whether only an authenticated caller can write a key now. The entry of a v2 write has no principal.
+    fn excludes_guests(&self, api: Api, key: &ByteString) -> bool {
+        if !self.access.enabled {
+            return false;
+        }
+        if api == Api::V3 {
+            return true;
+        }
+
+        // The permission for a directory is enough to create an in-order key in it.
+        let key = key.to_text();
+        let parent = list_ancestors(&key).next().unwrap_or("/");
+        let guest = &Principal::Anonymous;
+        !self.access.allows(guest, Need::Write, &key)
+            && !self.access.allows(guest, Need::Write, parent)
+            && !self.access.allows_below(guest, Need::Write, parent)
+    }
+}

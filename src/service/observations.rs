@@ -89,10 +89,23 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
             ))
         });
 
+        let source = heard.report.items.find_hook_source();
+        let is_source_trusted =
+            source
+                .as_ref()
+                .zip(sender.as_ref())
+                .is_some_and(|(source, sender)| {
+                    let mut prefixes = source.prefixes.iter();
+                    prefixes.all(|prefix| may_follow(store, sender, source.api, prefix))
+                });
+
         let host = ReportedHooks {
             // After an outage of this member, a host may be silent only because nobody was listening.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
             hooks: hooks.collect(),
+            source,
+            is_source_trusted,
+            hook_keys: list_hook_keys(&heard.report.items.hooks),
         };
         observed.hosts.insert(heard.report.name.clone(), host);
     }
@@ -128,6 +141,16 @@ impl ObservedFleet {
             }
         }
     }
+}
+
+/// Returns the key of each hook that comes from one.
+pub(super) fn list_hook_keys(hooks: &[Item]) -> BTreeMap<String, String> {
+    let keys = hooks.iter().filter_map(|hook| {
+        let label = hook.source.as_deref()?;
+        let key = label.strip_prefix("v3:").unwrap_or(label);
+        Some((hook.name.clone(), key.to_owned()))
+    });
+    keys.collect()
 }
 
 /// Lists the names of the hooks whose process has ended.

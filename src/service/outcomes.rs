@@ -1,6 +1,6 @@
 //! The progress and the outcome of changes, as far as a caller may see them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Service;
 use super::observations::observe_hooks;
@@ -9,6 +9,7 @@ use super::rollout_rights::{mask_instances, may_follow, may_read_drains, may_use
 use crate::access::Principal;
 use crate::access::ranges::Permission;
 use crate::api::Api;
+use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use crate::fleet::rollout::coordinator::{
     ChangeHistory, FleetHooks, KeyChange, list_halt_suspects,
 };
@@ -100,7 +101,7 @@ impl Service {
 
 impl Survey<'_> {
     fn follow_change(&self, change: &KeyChange) -> ChangeProgress {
-        let scopes = self.list_scopes();
+        let mut scopes = self.list_scopes();
         let mut progress = ChangeProgress::default();
 
         if let Some(record) = self.state.changes.get(&change.id) {
@@ -113,6 +114,18 @@ impl Survey<'_> {
             } else {
                 list_final_results(record)
             };
+            hide_redundant_loads(&mut progress.hooks);
+
+            // Count the hooks that the change has removed, so that their keys do not seem to be forgotten.
+            let removed = progress.hooks.iter().filter(|hook| {
+                self.fleet
+                    .find(&hook.group, &hook.host)
+                    .scope()
+                    .keys
+                    .is_empty()
+            });
+            scopes.extend(removed.map(|hook| to_scope(hook.group.api, &hook.group.key)));
+
             progress.outcome = Some(record.outcome.clone());
             progress.undone_by = record.undone_by;
         } else if self.awaits_leader(change, &scopes) {
@@ -146,19 +159,25 @@ impl Survey<'_> {
         let mut progress = ChangeProgress::default();
 
         let mut last_changes = BTreeMap::new();
+        let mut find_since = |scope: KeyScope| {
+            *last_changes.entry(scope).or_insert_with_key(|scope| {
+                let last = self
+                    .store
+                    .list_changes(0)
+                    .find(|change| change.is_watched_by(scope));
+                last.filter(|change| !change.is_legacy)
+                    .map_or(0, |change| change.since)
+            })
+        };
+
         for hook in self.fleet.list().filter(|hook| is_selected(&hook.scope())) {
-            let since = last_changes
-                .entry(hook.scope())
-                .or_insert_with_key(|scope| {
-                    let last = self
-                        .store
-                        .list_changes(0)
-                        .find(|change| change.is_watched_by(scope));
-                    last.filter(|change| !change.is_legacy)
-                        .map_or(0, |change| change.since)
-                });
-            progress.hooks.push(hook.rate_present(*since));
+            progress
+                .hooks
+                .push(hook.rate_present(find_since(hook.scope())));
         }
+        progress
+            .hooks
+            .extend(self.fleet.rate_sources(is_selected, find_since));
         progress.is_rolling_back = progress
             .hooks
             .iter()
@@ -198,6 +217,7 @@ impl Survey<'_> {
 
     fn list_scopes(&self) -> Vec<KeyScope> {
         let mut scopes = Vec::from_iter(self.fleet.list().map(|hook| hook.scope()));
+        scopes.extend(self.fleet.list_source_scopes());
         scopes.dedup();
         scopes
     }
@@ -289,6 +309,24 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
         results.insert((&exception.group, &exception.host), exception.clone());
     }
     results.into_values().collect()
+}
+
+/// Removes the successful loads whose hook has a result of its own.
+fn hide_redundant_loads(results: &mut Vec<HookResult>) {
+    let hooks: BTreeSet<(String, String)> = results
+        .iter()
+        .filter(|result| !result.stage.is_left_out())
+        .map(|result| (result.host.clone(), result.group.hook.clone()))
+        .collect();
+
+    results.retain(|result| {
+        let is_loaded = result.group.hook == SOURCE_NAME && result.stage == HookStage::Applied;
+        !is_loaded
+            || !hooks.contains(&(
+                result.host.clone(),
+                to_hook_name(&result.group.key).to_owned(),
+            ))
+    });
 }
 
 fn to_scope(api: Api, prefix: &str) -> KeyScope {

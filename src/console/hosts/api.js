@@ -6,7 +6,8 @@ import { createRecorded, readRecorded } from '../recorded.js';
 
 /**
  * @typedef {'ok' | 'warning' | 'problem'} Level
- * @typedef {{name: string, state: string, level: Level, detail: string, key?: string, index?: number}} Item
+ * @typedef {{source?: string, hooksFrom?: object}} HookOrigin
+ * @typedef {{name: string, state: string, level: Level, detail: string, key?: string, index?: number} & HookOrigin} Item
  * @typedef {object} Host
  * @property {string} name
  * @property {string} role

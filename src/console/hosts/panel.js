@@ -39,7 +39,7 @@ export function describeHost(host, rollouts, failures) {
     element('dl', { class: 'facts' }, ...facts.map(([name, fact]) => (
       element('div', {}, element('dt', {}, name), element('dd', {}, fact ?? 'unknown'))))),
     section('Problems', host.problems.map(({ level, text }) => createMark(level, text))),
-    section('Hooks', host.hooks.map(describeItem)),
+    section('Hooks', describeHooks(host.hooks)),
     ...(failures.length > 0 ? [section('Last failures', failures.map(describeFailure))] : []),
     section('Rollouts', [...host.rollouts.map(describeItem), ...halts]),
     section('Services', host.services.map(describeItem)),
@@ -56,6 +56,22 @@ function describeFailure({ hook, step, reason, time, output }) {
     `${hook}: at ${formatTime(time * 1000)}, in the step ${step}: ${reason}`,
     output && element('pre', { class: 'value', tabindex: '0' }, output),
   );
+}
+
+/**
+ * Describes the hooks of a host. If it takes hooks from keys, each one names its source.
+ * @param {Item[]} hooks
+ */
+function describeHooks(hooks) {
+  const usesKeys = hooks.some(({ hooksFrom }) => hooksFrom);
+
+  return hooks.map((hook) => {
+    const line = describeItem(hook);
+    if (usesKeys && !hook.hooksFrom) {
+      line.append(element('p', { class: 'hint' }, `from ${hook.source ?? 'a local file'}`));
+    }
+    return line;
+  });
 }
 
 /** @param {Item} item */

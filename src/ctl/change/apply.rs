@@ -55,13 +55,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let mut flags =
         ApplyFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
     flags.change.wait |= flags.undo_on_failure;
-    let keys = flags.input.load(global)?;
+    let mut keys = flags.input.load(global)?;
     let (mut global, limit) = flags.change.split_timeout(global);
     global.hides_values = keys.hides_values();
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
-        apply(session, &flags, &keys, limit, &mut report).await
+        apply(session, &flags, &mut keys, limit, &mut report).await
     });
     report.finish(outcome)
 }
@@ -69,18 +69,18 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 async fn apply(
     session: &Session,
     flags: &ApplyFlags,
-    keys: &LoadedKeys<'_>,
+    keys: &mut LoadedKeys<'_>,
     limit: Option<Duration>,
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
-    let wanted = &keys.wanted;
     if keys.is_secret() && !session.client.fetch_rollouts().await?.has_coordinator {
         return Err(Exit::refused(SECRET_UNSUPPORTED));
     }
 
-    let plan = keys.plan(session, report).await?;
+    let (plan, hooks) = keys.plan(session, report).await?;
+    let wanted = &keys.wanted;
     let session = &session.with_secrecy(plan.is_secret);
-    let warnings = check_template_keys(session, wanted, &list_new_values(&plan)).await?;
+    let warnings = check_template_keys(session, wanted, &list_new_values(&plan), &hooks).await?;
 
     let mut awaited = None;
     if flags.change.wait {

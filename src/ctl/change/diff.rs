@@ -45,7 +45,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let flags =
         DiffFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
-    let keys = flags.input.load(global)?;
+    let mut keys = flags.input.load(global)?;
     let global = GlobalOptions {
         hides_values: keys.hides_values(),
         ..global.clone()
@@ -53,10 +53,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
-        let plan = keys.plan(session, &mut report).await?;
+        let (plan, hooks) = keys.plan(session, &mut report).await?;
         let session = &session.with_secrecy(plan.is_secret);
         let changes = list_new_values(&plan);
-        check_template_keys(session, &keys.wanted, &changes).await?;
+        check_template_keys(session, &keys.wanted, &changes, &hooks).await?;
 
         if flags.render {
             let shows_values = !session.hides_values();

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 use serde_json::{Value, json};
 
+use super::hook_keys::HookGroups;
 use super::report::ChangeReport;
 use crate::api::Api;
 use crate::client::HistoryError;
+use crate::ctl::hook::ChangedHooks;
 use crate::ctl::mode::Mode;
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
@@ -69,16 +71,26 @@ impl LoadedKeys<'_> {
         self.flags.no_values || self.file.is_secret
     }
 
-    /// Reports the difference from the cluster, and the prefixes that the file no longer has.
+    /// Reports the difference from the cluster, the prefixes that the file no longer has, and the hosts of its hooks.
     pub(super) async fn plan(
-        &self,
+        &mut self,
         session: &Session,
         report: &mut ChangeReport,
-    ) -> Result<PlannedChange, Exit> {
-        let plan = self
+    ) -> Result<(PlannedChange, ChangedHooks), Exit> {
+        // Compare first, because that request outlasts an election and explains a refusal best.
+        let mut plan = self
             .compare(session)
             .await
             .map_err(|error| self.explain(error))?;
+
+        let groups = HookGroups::fetch(session, self.wanted.api).await?;
+        self.wanted.hook_prefixes = groups.list_provable(&self.wanted);
+        if !self.wanted.hook_prefixes.is_empty() {
+            plan = self
+                .compare(session)
+                .await
+                .map_err(|error| self.explain(error))?;
+        }
 
         let no_values = self.hides_values() || plan.is_secret;
         let json = plan.keys.iter().map(|diff| to_json(diff, no_values));
@@ -92,7 +104,9 @@ impl LoadedKeys<'_> {
                 .collect();
             report.add("droppedPrefixes", &text, json!(dropped))?;
         }
-        Ok(plan)
+
+        let hooks = groups.check(&self.wanted, &plan, no_values, report)?;
+        Ok((plan, hooks))
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
@@ -178,6 +192,12 @@ fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
     let mut text = String::new();
     let mut foreign: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
     for diff in &plan.keys {
+        if diff.is_rewrite() {
+            let key = to_safe_line(&diff.key);
+            text += &format!("~ {key}   (same value, written again so that hosts trust it)\n");
+            continue;
+        }
+
         let (before, after) = (diff.before.as_deref(), diff.after.as_deref());
         let values = if no_values || after.is_none() {
             DiffValues::Hidden

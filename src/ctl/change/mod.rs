@@ -3,6 +3,7 @@
 pub(super) mod apply;
 pub(super) mod diff;
 mod file;
+mod hook_keys;
 mod legacy_wait;
 mod report;
 pub(super) mod undo;

@@ -140,21 +140,40 @@ pub(super) fn format_host(host: &Host) -> String {
         .into_iter()
         .filter_map(|(title, text)| Some(format!("{:13}{}\n", format!("{title}:"), text?)));
     let mut text: String = lines.collect();
+    if host.list_items().next().is_some() {
+        text.push('\n');
+        text += &format_items(host);
+    }
+    text
+}
+
+/// Formats the table of a host's items. Only a host with `hooks-from` has the column of sources.
+fn format_items(host: &Host) -> String {
     let rows = host.list_items().map(|(check, item)| {
+        let source = match &item.source {
+            Some(key) => key,
+            None if check == Check::Hook && item.hooks_from.is_none() => "local",
+            None => "-",
+        };
         [
             check.name().to_owned(),
             item.name.clone(),
             or_dash(item.key.as_deref()),
+            source.to_owned(),
             item.state.clone(),
             item.detail.clone(),
         ]
     });
-    let rows: Vec<_> = rows.collect();
-    if !rows.is_empty() {
-        text.push('\n');
-        text += &table::aligned(["KIND", "NAME", "KEY", "STATE", "DETAIL"], &rows);
+
+    if host.items.find_hook_source().is_some() {
+        let head = ["KIND", "NAME", "KEY", "SOURCE", "STATE", "DETAIL"];
+        return table::aligned(head, &Vec::from_iter(rows));
     }
-    text
+    let rows = rows.map(|[kind, name, key, _, state, detail]| [kind, name, key, state, detail]);
+    table::aligned(
+        ["KIND", "NAME", "KEY", "STATE", "DETAIL"],
+        &Vec::from_iter(rows),
+    )
 }
 
 fn format_seen(host: &Host) -> String {

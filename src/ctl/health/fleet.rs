@@ -1,9 +1,9 @@
 //! The check of `doctor` for what all hosts report.
 
 use super::finding::{Finding, Level, finding};
-use super::reboot_lock;
 use super::rollouts::RolloutSurvey;
 use super::survey::Survey;
+use super::{hook_prefixes, reboot_lock};
 use crate::client::FleetError;
 use crate::client::report::read_own_report;
 use crate::ctl::session::Session;
@@ -99,6 +99,13 @@ pub(super) async fn diagnose(
         findings.push(finding(Level::Good, CHECK, text, ""));
     }
     findings.extend(holders);
+
+    if hosts
+        .iter()
+        .any(|host| host.items.find_hook_source().is_some())
+    {
+        findings.extend(hook_prefixes::diagnose(session).await);
+    }
     findings
 }
 

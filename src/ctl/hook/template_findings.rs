@@ -15,6 +15,21 @@ use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate,
 #[derive(Default)]
 pub(crate) struct ShownWarnings(BTreeSet<String>);
 
+/// The hooks in the keys that a change writes or removes.
+#[derive(Default)]
+pub(crate) struct ChangedHooks {
+    /// The name and the host of each hook whose report the change outdates.
+    pub(crate) replaced: BTreeSet<(String, String)>,
+    /// The new versions that have templates.
+    pub(crate) new: Vec<RenderingHook>,
+}
+
+impl ChangedHooks {
+    fn replaces(&self, hook: &str, host: &str) -> bool {
+        self.replaced.contains(&(hook.to_owned(), host.to_owned()))
+    }
+}
+
 /// Prints the warnings about the hooks of a keys file.
 ///
 /// # Errors
@@ -24,9 +39,18 @@ pub(crate) async fn check_template_keys(
     session: &Session,
     wanted: &WantedKeys,
     changes: &[KeyChange<'_>],
+    changed: &ChangedHooks,
 ) -> Result<ShownWarnings, Exit> {
-    let hooks = fetch_hooks(session, wanted).await?;
+    let mut hooks = fetch_hooks(session, wanted).await?;
+    for hook in &mut hooks {
+        hook.hosts
+            .retain(|host| !changed.replaces(&hook.name, &host.name));
+    }
+
     let mut review = Review::new(&session.client, changes, session.hides_values());
+    for hook in &changed.new {
+        review.check(hook, false).await;
+    }
     for hook in &hooks {
         let is_affected = review.is_affected(&hook.inputs);
         if is_affected {
@@ -36,7 +60,9 @@ pub(crate) async fn check_template_keys(
     }
 
     if !changes.is_empty() {
-        let uses = session.client.fetch_template_uses().await?;
+        let mut uses = session.client.fetch_template_uses().await?;
+        uses.retain(|used| !changed.replaces(&used.hook, &used.host));
+
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 

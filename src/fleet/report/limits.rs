@@ -74,7 +74,9 @@ impl Items {
 
 /// Returns an item's claim to room in a full report. The coordinator depends on announcers and state hooks even while they are healthy.
 fn rank(item: &Item) -> Level {
-    if item.announcer.is_some() || item.follower.is_some() || item.progress.is_some() {
+    if item.hooks_from.is_some() {
+        Level::Problem
+    } else if item.announcer.is_some() || item.follower.is_some() || item.progress.is_some() {
         item.level.max(Level::Warning)
     } else {
         item.level

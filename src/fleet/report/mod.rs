@@ -5,6 +5,7 @@
 
 mod facts;
 mod failure;
+mod hook_source;
 pub(crate) mod inputs;
 pub(crate) mod instance;
 mod limits;
@@ -28,6 +29,7 @@ pub(crate) use self::facts::{
 pub(crate) use self::failure::{JOURNAL_BYTES_MAX, ListedFailure, StepFailure, bound_output};
 pub(crate) use self::notices::{Drift, Notices};
 use crate::api::Api;
+pub(crate) use crate::fleet::hook_keys::HookSource;
 pub(crate) use crate::fleet::rollout::StepOutput;
 use crate::fleet::rollout::progress::HookProgress;
 
@@ -107,6 +109,12 @@ pub(crate) struct Item {
     /// The index up to which a hook has handled changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<u64>,
+    /// The label of the key that holds a hook. A local hook has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<String>,
+    /// The details of the item that stands for the host's `hooks-from`.
+    #[serde(default, rename = "hooksFrom", skip_serializing_if = "Option::is_none")]
+    pub(crate) hooks_from: Option<HookSource>,
     /// The labels of the keys that hold the templates of a hook.
     #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
@@ -244,6 +252,8 @@ impl Item {
             detail: String::new(),
             key: None,
             index: None,
+            source: None,
+            hooks_from: None,
             source_keys: Vec::new(),
             inputs: None,
             is_failing: None,
@@ -317,6 +327,10 @@ impl Item {
         }
         clean(&mut self.detail, detail_bytes_max);
 
+        if let Some(source) = &mut self.source {
+            clean(source, hook_source::KEY_BYTES_MAX);
+        }
+        self.hooks_from.iter_mut().for_each(HookSource::bound);
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
         self.follower.iter_mut().for_each(FollowerFacts::bound);
         self.progress.iter_mut().for_each(facts::bound_progress);
@@ -331,6 +345,17 @@ impl Item {
 }
 
 impl Items {
+    /// Returns the state of the host's `hooks-from`. A hook service that has ended is a fault.
+    pub(crate) fn find_hook_source(&self) -> Option<HookSource> {
+        self.hooks.iter().find_map(|item| {
+            let mut source = item.hooks_from.clone()?;
+            if matches!(item.state.as_str(), DEAD | NOT_RUNNING) {
+                source.fault = Some("its hook service is not running".to_owned());
+            }
+            Some(source)
+        })
+    }
+
     fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {
         [
             &mut self.backups,

@@ -172,6 +172,9 @@ pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
             announcer.has_failed_check = false;
             announcer.waits_for = None;
         }
+        if let Some(source) = &mut item.hooks_from {
+            source.index = 0;
+        }
         if let Some(follower) = &mut item.follower {
             follower.applied = 0;
         }

@@ -261,10 +261,14 @@ impl Host {
         let bad = self
             .list_items()
             .filter(|(_, item)| item.level != Level::Ok);
-        bad.map(|(check, item)| Problem {
-            level: item.level,
-            check,
-            text: format!("{} {}: {}", check.name(), item.name, item.describe()),
+        bad.flat_map(|(check, item)| {
+            item.list_faults()
+                .into_iter()
+                .map(move |(level, text)| Problem {
+                    level,
+                    check,
+                    text: format!("{} {text}", check.name()),
+                })
         })
     }
 

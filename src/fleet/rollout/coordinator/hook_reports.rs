@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::fleet::hook_source::HookSource;
 use crate::fleet::rollout::{Group, HookProgress};
 
 /// The state hooks in the last report of each host.
@@ -17,6 +18,12 @@ pub(crate) struct HookReports {
 pub(crate) struct ReportedHooks {
     pub(crate) is_silent: bool,
     pub(crate) hooks: BTreeMap<Group, ReportedHook>,
+    /// The state of the host's `hooks-from`.
+    pub(crate) source: Option<HookSource>,
+    /// Whether the host has proven its name and may read those prefixes. Only then can a rejected hook cause an undo.
+    pub(crate) is_source_trusted: bool,
+    /// The key that holds each hook, by the hook's name. Local hooks are missing.
+    pub(crate) hook_keys: BTreeMap<String, String>,
 }
 
 /// One state hook in a report.

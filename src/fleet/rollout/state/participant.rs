@@ -49,6 +49,8 @@ pub(crate) struct Participant {
     pub(crate) began_at: u64,
     /// The index of the version with which it began that change.
     pub(crate) began_index: u64,
+    /// The time at which it began the last change that passed before that one.
+    pub(crate) earlier_began_at: u64,
     /// Whether a failure has replaced the files of `passed`. A rollback may have gone further back than those.
     pub(crate) has_lost_passed_files: bool,
     /// The index of the oldest version that such a rollback may have returned to.
@@ -410,8 +412,18 @@ impl Participant {
 
     /// Returns whether an instance that the hook affects has begun to fail after the hook last began a change.
     pub(crate) fn has_failed_since_change(&self, key: &str, instance: &ServiceInstance) -> bool {
+        self.has_failed_after(self.began_at, key, instance)
+    }
+
+    /// Returns whether an instance that the hook affects has begun to fail after a time, in seconds since 1970.
+    pub(crate) fn has_failed_after(
+        &self,
+        time: u64,
+        key: &str,
+        instance: &ServiceInstance,
+    ) -> bool {
         self.hook.affects(key, instance)
-            && instance.failing_since > Some(self.began_at)
+            && instance.failing_since > Some(time)
             && !self.former_roles.contains(key)
     }
 
@@ -436,6 +448,10 @@ impl Participant {
 
         if self.has_failed_with(view) {
             self.retries = self.retries.saturating_add(1);
+        }
+
+        if self.applied_index >= Some(self.began_index) {
+            self.earlier_began_at = self.began_at;
         }
 
         self.enter(ParticipantState::Changing { turn }, view);

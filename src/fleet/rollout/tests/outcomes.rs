@@ -213,3 +213,38 @@ fn a_turn_that_is_given_back_does_not_hide_a_loss_from_the_previous_change() {
     site.wait(10);
     assert_eq!(site.outcome(change), "succeeded");
 }
+
+#[test]
+fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
+    let mut site = backends("a b c");
+    let mut mail = site.reports["a"].services[0].clone();
+    mail.key = "services/mail/a".to_owned();
+    mail.state = AnnouncerState::Down;
+    site.reports
+        .get_mut("a")
+        .expect("a report")
+        .services
+        .push(mail);
+    site.wait(60);
+
+    let change = site.write("port", 2);
+    site.update("a", 2);
+    site.wait(10);
+
+    // The host gives its next turn back by reporting that it cannot begin, and asks again during the turn of another.
+    site.update("b", 2);
+    site.wait(10);
+    assert_eq!(site.ask("a", (3, "2")), "ok");
+    let unable = RolloutStep::Unable {
+        view: (3, "2").to_view(),
+        reason: "disk full".to_owned(),
+    };
+    site.send("a", unable);
+    site.wait(10);
+    assert_eq!(site.ask("c", 2), "ok");
+    assert_ne!(site.ask("a", (3, "2")), "ok");
+    site.pass("c", 2);
+
+    site.wait(130);
+    assert_eq!(site.outcome(change), "succeeded");
+}

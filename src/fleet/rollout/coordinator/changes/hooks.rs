@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::fleet::rollout::coordinator::hook_reports::{HookReports, ReportedHook};
+use crate::fleet::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
+use crate::fleet::rollout::coordinator::hook_reports::{HookReports, ReportedHook, ReportedHooks};
 use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::state::{
     Availability, ChangeRecord, FleetState, Health, Participant, ParticipantState, Rollout,
@@ -48,6 +49,7 @@ impl<'a> FleetHooks<'a> {
         names
             .into_iter()
             .map(move |(group, host)| self.find(group, host))
+            .filter(|hook| !hook.is_in_previous_rollout())
     }
 
     pub(crate) fn find(self, group: &'a Group, host: &'a str) -> KnownHook<'a> {
@@ -82,11 +84,62 @@ impl<'a> FleetHooks<'a> {
 
 impl<'a> KnownHook<'a> {
     pub(crate) fn scope(&self) -> KeyScope {
-        match (self.registered, self.progress()) {
+        let scope = match (self.registered, self.progress()) {
             (Some((_, participant)), _) => participant.hook.scope(self.group),
             (None, Some(progress)) => progress.scope.clone(),
-            (None, None) => KeyScope::default(),
+            (None, None) => return KeyScope::default(),
+        };
+        self.add_hook_key(scope)
+    }
+
+    /// Adds the key that holds the hook to the keys that it watches.
+    pub(super) fn add_hook_key(&self, mut scope: KeyScope) -> KeyScope {
+        if let Some(key) = self.hook_key()
+            && !scope.keys.contains(key)
+        {
+            scope.keys.push(key.clone());
         }
+        scope
+    }
+
+    /// Returns the key that holds the hook, if that is in the hook's own keyspace.
+    pub(super) fn hook_key(&self) -> Option<&'a String> {
+        let report = self.report()?;
+        if report.source.as_ref()?.api != self.group.api {
+            return None;
+        }
+        report.hook_keys.get(&self.group.hook)
+    }
+
+    /// Returns whether the hook has got another first key, and still takes its turn in the rollout of the old one.
+    pub(super) fn is_in_previous_rollout(&self) -> bool {
+        if self.registered.is_some() || self.hook_key().is_none() {
+            return false;
+        }
+
+        let mut registrations = self.fleet.state.hooks_of(self.host);
+        registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
+    }
+
+    /// Returns the host's objection to the key, if this is the load of a hook.
+    pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
+        let mut rejected = self.loading_source()?.rejected.iter();
+        rejected.find(|hook| hook.key == self.group.key)
+    }
+
+    pub(super) fn report(&self) -> Option<&'a ReportedHooks> {
+        self.fleet.reports.hosts.get(self.host)
+    }
+
+    /// Returns the host's `hooks-from`, if this is the load of a hook.
+    fn loading_source(&self) -> Option<&'a HookSource> {
+        if self.group.hook != SOURCE_NAME || self.reported.is_some() {
+            return None;
+        }
+        self.report()?
+            .source
+            .as_ref()
+            .filter(|source| source.api == self.group.api)
     }
 
     pub(super) fn progress(&self) -> Option<&'a HookProgress> {
@@ -98,7 +151,7 @@ impl<'a> KnownHook<'a> {
         match (self.registered, self.progress()) {
             (Some((_, participant)), _) => participant.applied_index.unwrap_or(0),
             (None, Some(progress)) => progress.applied,
-            (None, None) => 0,
+            (None, None) => self.loading_source().map_or(0, |source| source.index),
         }
     }
 
@@ -144,6 +197,9 @@ impl<'a> KnownHook<'a> {
         let Some(report) = self.fleet.reports.hosts.get(self.host) else {
             return self.at(HookStage::Silent);
         };
+        if let Some(source) = self.loading_source() {
+            return self.rate_load(source, since);
+        }
         let Some(progress) = self.progress() else {
             return self.at(HookStage::Removed);
         };
@@ -164,6 +220,27 @@ impl<'a> KnownHook<'a> {
             )
         } else {
             self.at(HookStage::Silent)
+        }
+    }
+
+    fn rate_load(&self, source: &HookSource, since: u64) -> HookResult {
+        // Leave out a silent host even after its load, because its hook may never have run.
+        if self.is_silent() {
+            return self.at(HookStage::Silent);
+        }
+        if let Some(fault) = &source.fault {
+            return self.because(HookStage::Unable, fault);
+        }
+        if source.index <= since {
+            return self.at(HookStage::Waiting);
+        }
+
+        match self.find_rejection() {
+            Some(hook) if hook.kind == Rejection::Shadowed => {
+                self.because(HookStage::Unchecked, &hook.explain())
+            }
+            Some(hook) => self.because(HookStage::Failed, &hook.explain()),
+            None => self.at(HookStage::Applied),
         }
     }
 
@@ -248,14 +325,17 @@ impl<'a> KnownHook<'a> {
             return None;
         }
 
+        let changed_at = if has_returned_turn {
+            participant.earlier_began_at
+        } else {
+            participant.began_at
+        };
         self.fleet
             .state
             .instances_of(self.host)
             .find(|(key, instance)| {
-                // The unused turn has replaced the time of the change, so count an earlier failure too.
-                let may_follow_change = participant.has_failed_since_change(key, instance)
-                    || has_returned_turn && participant.hook.affects(key, instance);
-                instance.health == Health::Failed && may_follow_change
+                instance.health == Health::Failed
+                    && participant.has_failed_after(changed_at, key, instance)
             })
             .map(|(key, _)| key.clone())
     }

@@ -104,6 +104,7 @@ fn cover_hooks(
             record.cover(hook.group, hook.host);
         }
     }
+    fleet.cover_loads(&mut record, change);
     record.lacks_reports = fleet.reports.is_incomplete;
     trials::observe(&mut record, fleet);
 

@@ -2,11 +2,13 @@
 //!
 //! The `intake` reads new changes from the history, and notes which hooks watch their keys. Each decision then rates
 //! those `hooks`, and the `verdict` follows from them and from the `suspects` of their failures. `trials` remembers what
-//! the hooks did earlier, and the `baseline` of a rollout tells which changes it has already passed.
+//! the hooks did earlier, and the `baseline` of a rollout tells which changes it has already passed. `sources` adds
+//! the hooks that a change itself brings.
 
 mod baseline;
 mod hooks;
 mod intake;
+mod sources;
 mod suspects;
 mod trials;
 mod verdict;
@@ -37,6 +39,7 @@ pub(super) fn observe(
 
     for (&id, old) in before.list_changes_in_progress() {
         let mut change = old.clone();
+        fleet.cover_loaded_hooks(&mut change);
         trials::observe(&mut change, fleet);
 
         // Leave further outcomes to the next decision, because an undo changes their suspects.

@@ -1,6 +1,7 @@
 //! The possible causes of a failure: all that has changed for a hook since it last succeeded.
 
 use super::hooks::{FleetHooks, KnownHook};
+use crate::fleet::hook_source::Rejection;
 use crate::fleet::rollout::coordinator::history::{ChangeHistory, KeyChange};
 use crate::fleet::rollout::state::{FleetState, Halt, Rollout};
 use crate::fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
@@ -15,11 +16,14 @@ pub(super) struct Incident<'a> {
     pub(super) index: u64,
     /// The index of the version that last succeeded.
     pub(super) baseline: u64,
-    pub(super) reason: &'a str,
+    pub(super) reason: String,
     /// Whether its host has proven its name.
     pub(super) is_trusted: bool,
     scope: KeyScope,
+    /// Whether a file on the host has changed.
     is_edited: bool,
+    /// Whether the hook has never passed on its host.
+    is_new: bool,
 }
 
 /// The history of a hook's keys since they last succeeded.
@@ -27,6 +31,8 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, each with its undo.
     undone: Vec<(KeyChange, KeyChange)>,
+    /// The index before the change that has added the hook's key, if that is among those changes.
+    added_after: Option<u64>,
 }
 
 /// Lists the possible causes of the active halt of a rollout.
@@ -53,6 +59,7 @@ impl<'a> Incident<'a> {
                 && participant.succeeded_file != halt.hook.file;
             is_unproven || participant.is_edit(&halt.view)
         });
+        let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
         // A rollout that was halted when the cluster version was raised has no baseline yet.
@@ -70,17 +77,24 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
+        // A hook that returns after its removal reports its old failure first, and the halt keeps that index.
+        let mut index = halt.view.index;
+        if let Some((_, participant)) = hook.registered
+            && hook.hook_key().is_some()
+            && participant.has_failed_with(&halt.view)
+        {
+            index = index.max(participant.view.index);
+        }
+
         Self {
             hook,
-            index: halt.view.index,
+            index,
             baseline,
-            reason: &halt.reason,
+            reason: halt.reason.clone(),
             is_trusted: halt.hook.trust.is_trusted(),
-            scope: halt.hook.scope(group),
-            is_edited: halt.hook.is_new
-                || halt.is_of_file
-                || has_edited_file
-                || has_edited_template,
+            scope: hook.add_hook_key(halt.hook.scope(group)),
+            is_edited: has_local_edit || has_edited_template,
+            is_new: halt.hook.is_new,
         }
     }
 
@@ -97,16 +111,48 @@ impl<'a> Incident<'a> {
             hook,
             index: failure.index,
             baseline: progress.applied,
-            reason: &failure.reason,
+            reason: failure.reason.clone(),
             is_trusted: reported.is_trusted,
-            scope: progress.scope.clone(),
-            is_edited: progress.is_edited || progress.applied == 0,
+            scope: hook.add_hook_key(progress.scope.clone()),
+            is_edited: progress.is_edited,
+            is_new: progress.applied == 0,
+        })
+    }
+
+    /// Returns the failure to load a hook from a key that has changed after the index `since`.
+    pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
+        let rejected = hook.find_rejection()?;
+        if rejected.kind == Rejection::Shadowed {
+            return None;
+        }
+
+        Some(Self {
+            hook,
+            index: rejected.index,
+            // Each write replaces the whole hook, so no earlier one can be the cause.
+            baseline: since,
+            reason: rejected.explain(),
+            is_trusted: hook.report()?.is_source_trusted,
+            scope: KeyScope {
+                api: hook.group.api,
+                keys: vec![rejected.key.clone()],
+                recursive: false,
+            },
+            is_edited: false,
+            is_new: false,
         })
     }
 
     /// Finds the suspects.
     pub(super) fn inquire(&self, state: &FleetState, history: &dyn ChangeHistory) -> Inquiry {
         let (changes, baseline) = self.list_recent_changes(state, history);
+        let is_from_change = changes
+            .last()
+            .is_some_and(|oldest| self.is_introduced_by(oldest));
+        let added_after = changes
+            .last()
+            .filter(|oldest| self.is_added_by(oldest))
+            .map(|oldest| oldest.since);
 
         // Let a change and its undo cancel out. An undo of that undo then counts as a change of its own.
         let mut standing: Vec<KeyChange> = Vec::new();
@@ -135,12 +181,16 @@ impl<'a> Incident<'a> {
                 suspects.push(Suspect::UntrackedKey { key: key.clone() });
             }
         }
-        if self.is_edited {
+        if self.is_edited || self.is_new && !is_from_change {
             suspects.push(Suspect::HookFile {
                 host: self.hook.host.to_owned(),
             });
         }
-        Inquiry { suspects, undone }
+        Inquiry {
+            suspects,
+            undone,
+            added_after,
+        }
     }
 
     /// Lists the changes of the hook's keys since they last succeeded, the newest first. Also returns the index of that success.
@@ -165,13 +215,40 @@ impl<'a> Incident<'a> {
             if has_succeeded && change.since < self.hook.applied_index() {
                 return (changes, change.since);
             }
+
+            let since = change.since;
+            let is_first = self.is_introduced_by(&change);
             changes.push(change);
+            if is_first {
+                return (changes, since);
+            }
         }
         (changes, self.baseline)
+    }
+
+    fn is_added_by(&self, change: &KeyChange) -> bool {
+        let values = self.hook.hook_key().and_then(|key| change.keys.get(key));
+        values.is_some_and(|values| values.before.is_none())
+    }
+
+    /// Returns whether a change has brought the hook, so that the hook has seen no earlier change.
+    fn is_introduced_by(&self, change: &KeyChange) -> bool {
+        let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
+            return false;
+        };
+
+        // A hook that gets another first key, or replaces a rejected version, also begins without a baseline.
+        let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
+        change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
 }
 
 impl Inquiry {
+    /// Returns whether a failure with the version at an index is over, because its change was undone or its hook removed.
+    pub(super) fn is_outdated(&self, index: u64) -> bool {
+        self.has_undone_change_at(index) || self.added_after >= Some(index)
+    }
+
     /// Returns whether the version at an index contains a change that has been undone since.
     pub(super) fn has_undone_change_at(&self, index: u64) -> bool {
         self.undone

@@ -66,7 +66,7 @@ impl<'a> Judge<'a> {
 
         // Keep the cause, although the failed hook may be rolling back or have its service again.
         for Finding { incident, .. } in &findings {
-            let failed = incident.hook.because(HookStage::Failed, incident.reason);
+            let failed = incident.hook.because(HookStage::Failed, &incident.reason);
             results.retain(|result| (&result.group, &result.host) != (&failed.group, &failed.host));
             results.push(failed);
         }
@@ -259,7 +259,10 @@ impl<'a> Judge<'a> {
             .hosts
             .iter()
             .filter(|host| !self.fleet.state.is_drained(host))
-            .filter_map(|host| Incident::of_report(self.fleet.find(group, host)))
+            .map(|host| self.fleet.find(group, host))
+            .filter_map(|hook| {
+                Incident::of_report(hook).or_else(|| Incident::of_load(hook, self.change.since))
+            })
             .collect();
 
         // Include a halt that has ended, because later values can end one in the decision that begins it.
@@ -284,7 +287,7 @@ impl<'a> Judge<'a> {
         let was_failing = covered
             .earlier_failures
             .get(host)
-            .is_some_and(|index| !inquiry.has_undone_change_at(*index));
+            .is_some_and(|index| !inquiry.is_outdated(*index));
         let mut suspects = inquiry.suspects;
 
         let excuse = if was_failing {

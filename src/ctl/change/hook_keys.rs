@@ -1,0 +1,302 @@
+//! The check of the hooks in a keys file, and the hosts that will run them. It runs nothing, and reads no local file or variable.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::report::ChangeReport;
+use crate::agent::hook::{is_within, parse_key_hook};
+use crate::api::Api;
+use crate::ctl::Exit;
+use crate::ctl::hook::ChangedHooks;
+use crate::ctl::rollout::explain::to_line;
+use crate::ctl::session::Session;
+use crate::fleet::history::{KeyDiff, PlannedChange, WantedKeys};
+use crate::fleet::hook_keys::{GroupHost, HookGroup, to_hook_name};
+use crate::fleet::report::inputs::{RenderingHook, RenderingHost};
+use crate::host::stderr;
+
+/// The number of hosts that a line names. The JSON has all.
+const NAMED_MAX: usize = 20;
+
+/// The prefixes of one keyspace from which hosts take hooks.
+pub(super) struct HookGroups(Vec<HookGroup>);
+
+/// A changed key that some hosts take as a hook.
+struct HookChange<'a> {
+    key: String,
+    diff: &'a KeyDiff,
+    /// The hosts without a local hook of the same name.
+    hosts: Vec<&'a GroupHost>,
+    shadowed: Vec<&'a GroupHost>,
+}
+
+impl HookGroups {
+    pub(super) async fn fetch(session: &Session, api: Api) -> Result<Self, Exit> {
+        let mut groups = session.client.fetch_hook_groups().await?;
+        groups.retain(|group| group.api == api);
+        Ok(Self(groups))
+    }
+
+    /// Lists the prefixes below which an apply by this caller makes the hooks of a file trusted.
+    pub(super) fn list_provable(&self, wanted: &WantedKeys) -> Vec<String> {
+        self.list_used(wanted)
+            .filter(|group| group.trusts_caller)
+            .map(|group| group.prefix.clone())
+            .collect()
+    }
+
+    /// Reports the hosts of each changed hook, and returns the hooks for the check of their templates.
+    ///
+    /// # Errors
+    ///
+    /// A changed hook is invalid, or a host would get its name twice.
+    pub(super) fn check(
+        &self,
+        wanted: &WantedKeys,
+        plan: &PlannedChange,
+        hides_values: bool,
+        report: &mut ChangeReport,
+    ) -> Result<ChangedHooks, Exit> {
+        for group in self.list_used(wanted).filter(|group| !group.trusts_caller) {
+            warn(&format!(
+                "hosts refuse the hooks that this caller writes below {}: that needs access control, credentials and cluster version 6",
+                group.prefix
+            ));
+        }
+
+        let changes = Vec::from_iter(plan.keys.iter().filter_map(|diff| self.find_change(diff)));
+        let mut changed = ChangedHooks::default();
+        let mut errors = Vec::new();
+
+        for change in &changes {
+            let parsed = change.add_to(&mut changed, wanted.api, hides_values);
+            let Err(error) = parsed.and_then(|()| self.check_name(change, wanted)) else {
+                continue;
+            };
+
+            // Only warn for unproven hosts, because anyone could block a prefix by reporting that it holds hooks.
+            let error = to_line(&format!("{}: {error}", change.key));
+            if change
+                .hosts
+                .iter()
+                .chain(&change.shadowed)
+                .any(|host| host.is_trusted)
+            {
+                errors.push(error);
+            } else {
+                warn(&error);
+            }
+        }
+
+        if !errors.is_empty() {
+            return Err(Exit::refused(format!(
+                "{}; nothing was changed",
+                errors.join("\n")
+            )));
+        }
+        if !changes.is_empty() {
+            let text = String::from_iter(changes.iter().map(HookChange::format));
+            report.add(
+                "hooks",
+                &text,
+                changes.iter().map(HookChange::to_json).collect(),
+            )?;
+        }
+        Ok(changed)
+    }
+
+    /// Lists the groups for which a file has a hook.
+    fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
+        let groups = self.0.iter();
+        groups.filter(|group| wanted.keys.iter().any(|(key, _)| has_key(group, key)))
+    }
+
+    fn find_change<'a>(&'a self, diff: &'a KeyDiff) -> Option<HookChange<'a>> {
+        let key = diff.key.to_text().into_owned();
+        let groups = self.0.iter().filter(|group| has_key(group, &key));
+        let by_name: BTreeMap<&String, &GroupHost> = groups
+            .flat_map(|group| &group.hosts)
+            .map(|host| (&host.name, host))
+            .collect();
+        if by_name.is_empty() {
+            return None;
+        }
+
+        let name = to_hook_name(&key);
+        let (shadowed, hosts) = by_name
+            .into_values()
+            .partition(|host| host.local_hooks.iter().any(|local| local == name));
+        Some(HookChange {
+            key,
+            diff,
+            hosts,
+            shadowed,
+        })
+    }
+
+    /// Fails if one of a hook's hosts takes a hook of the same name from another key after the change.
+    fn check_name(&self, change: &HookChange<'_>, wanted: &WantedKeys) -> Result<(), String> {
+        if change.diff.after.is_none() {
+            return Ok(());
+        }
+
+        let name = to_hook_name(&change.key);
+        let is_namesake = |key: &&String| **key != change.key && to_hook_name(key) == name;
+        let is_outside_file =
+            |key: &&String| !wanted.prefixes.iter().any(|prefix| is_within(key, prefix));
+        let in_file = Vec::from_iter(wanted.keys.iter().map(|(key, _)| key).filter(is_namesake));
+        let hosts = BTreeSet::from_iter(list_names(&change.hosts));
+
+        for group in &self.0 {
+            for host in group
+                .hosts
+                .iter()
+                .filter(|host| hosts.contains(host.name.as_str()))
+            {
+                let staying = host
+                    .hook_keys
+                    .iter()
+                    .filter(is_namesake)
+                    .filter(is_outside_file);
+                let mut others = in_file.iter().copied().chain(staying);
+                let Some(other) = others.find(|key| has_key(group, key)) else {
+                    continue;
+                };
+
+                let error = format!(
+                    "duplicate hook: {} also takes {name} from {other}; rename one of them",
+                    host.name
+                );
+                if host.is_trusted {
+                    return Err(error);
+                }
+                warn(&format!("{}: {error}", change.key));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl HookChange<'_> {
+    /// Parses the new hook, and puts it in the place of the one that its hosts report.
+    fn add_to(
+        &self,
+        changed: &mut ChangedHooks,
+        api: Api,
+        hides_values: bool,
+    ) -> Result<(), String> {
+        let name = to_hook_name(&self.key);
+        for host in &self.hosts {
+            changed
+                .replaced
+                .insert((name.to_owned(), host.name.clone()));
+        }
+
+        let Some(text) = &self.diff.after else {
+            return Ok(());
+        };
+        let hook = parse_key_hook(api, &self.key, text).map_err(|error| {
+            let error = error.to_string();
+            let reason = if hides_values {
+                hide_details(&error)
+            } else {
+                error
+            };
+            format!("invalid hook: {reason}")
+        })?;
+
+        let trusted = self.hosts.iter().filter(|host| host.is_trusted);
+        let hosts = trusted.map(|host| RenderingHost {
+            name: host.name.clone(),
+            address: host.address.clone(),
+            warnings: Vec::new(),
+        });
+        if let Some(inputs) = hook.to_template_inputs() {
+            changed.new.push(RenderingHook {
+                name: name.to_owned(),
+                inputs,
+                hosts: hosts.collect(),
+            });
+        }
+        Ok(())
+    }
+
+    fn format(&self) -> String {
+        let key = &self.key;
+        let hosts = join_names(&self.hosts);
+        let mut lines = vec![match self.diff.after {
+            Some(_) => format!("hook {key} will run on {hosts}"),
+            None => {
+                format!("hook {key} will be removed from {hosts}; its files and its service stay")
+            }
+        }];
+
+        if !self.shadowed.is_empty() {
+            let hosts = join_names(&self.shadowed);
+            lines.push(format!(
+                "warning: {key} is shadowed by a local hook on {hosts}"
+            ));
+        }
+
+        let mut by_fault: BTreeMap<&String, Vec<&GroupHost>> = BTreeMap::new();
+        for host in &self.hosts {
+            if let Some(fault) = &host.fault {
+                by_fault.entry(fault).or_default().push(host);
+            }
+        }
+        for (fault, hosts) in by_fault {
+            lines.push(format!(
+                "warning: {key} cannot reach {} now: {fault}",
+                join_names(&hosts)
+            ));
+        }
+        lines.iter().map(|line| to_line(line) + "\n").collect()
+    }
+
+    fn to_json(&self) -> Value {
+        json!({
+            "key": self.key,
+            "hosts": list_names(&self.hosts),
+            "shadowedOn": list_names(&self.shadowed),
+        })
+    }
+}
+
+/// Returns whether the hosts of a group take a key as a hook. They do not see hidden v2 keys.
+fn has_key(group: &HookGroup, key: &str) -> bool {
+    key.strip_prefix(&group.prefix).is_some_and(|rest| {
+        let is_hidden = group.api == Api::V2 && rest.contains("/_");
+        rest.starts_with('/') && !is_hidden
+    })
+}
+
+/// Keeps only the line number of a parser's error, because the rest may quote the hook.
+fn hide_details(error: &str) -> String {
+    let hidden = "the reason is hidden, since it may quote a value";
+    match error.split_once(':') {
+        Some((line, _)) if line.starts_with("line ") => format!("{line}: {hidden}"),
+        Some(_) | None => hidden.to_owned(),
+    }
+}
+
+fn list_names<'a>(hosts: &[&'a GroupHost]) -> Vec<&'a str> {
+    hosts.iter().map(|host| host.name.as_str()).collect()
+}
+
+fn join_names(hosts: &[&GroupHost]) -> String {
+    let names = list_names(hosts);
+    match names.len() {
+        0 => "no host".to_owned(),
+        1..=NAMED_MAX => names.join(", "),
+        count => format!(
+            "{} and {} more",
+            names[..NAMED_MAX].join(", "),
+            count - NAMED_MAX
+        ),
+    }
+}
+
+fn warn(text: &str) {
+    stderr::line(format_args!("warning: {}", to_line(text)));
+}

@@ -1,0 +1,83 @@
+//! The item with which a host reports its `hooks-from`.
+
+use std::cmp::Reverse;
+
+use super::{DETAIL_BYTES_MAX, Item, Level, UP_TO_DATE, clean};
+use crate::fleet::hook_keys::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
+
+/// The state of a source that works, but has rejected some hooks.
+const INCOMPLETE: &str = "incomplete";
+
+/// The largest number of rejected hooks in a report.
+const REJECTED_MAX: usize = 16;
+
+/// The largest length of a key or a prefix. It is that of a v2 key, because a shortened key would match no change.
+pub(super) const KEY_BYTES_MAX: usize = 4096;
+
+impl HookSource {
+    /// Returns the item that stands beside the hooks of its host.
+    pub(crate) fn into_item(self) -> Item {
+        let worst = self.rejected.iter().map(RejectedHook::level).max();
+        let (state, level) = match worst {
+            _ if self.fault.is_some() => ("failing", Level::Problem),
+            Some(level) => (INCOMPLETE, level),
+            None if self.index == 0 => ("starting", Level::Ok),
+            None => (UP_TO_DATE, Level::Ok),
+        };
+
+        let rejections = self.list_rejections().map(|(_, text)| text);
+        let details = Vec::from_iter(self.fault.iter().cloned().chain(rejections));
+        let labels = Vec::from_iter(self.prefixes.iter().map(|prefix| self.api.label(prefix)));
+
+        let mut item = Item::new(SOURCE_NAME, state, level)
+            .with_key(labels.join(","))
+            .with_detail(details.join("; "));
+        item.hooks_from = Some(self);
+        item
+    }
+
+    /// Describes each rejected hook, with its severity.
+    fn list_rejections(&self) -> impl Iterator<Item = (Level, String)> {
+        self.rejected.iter().map(|hook| {
+            let text = format!("{}: {}", self.api.label(&hook.key), hook.explain());
+            (hook.level(), text)
+        })
+    }
+
+    /// Limits the texts. Keeps the latest failures, because the outcome of a change may depend on them.
+    pub(super) fn bound(&mut self) {
+        self.rejected
+            .sort_by_key(|hook| Reverse((hook.level(), hook.index)));
+        self.rejected.truncate(REJECTED_MAX);
+
+        for hook in &mut self.rejected {
+            clean(&mut hook.key, KEY_BYTES_MAX);
+            clean(&mut hook.reason, DETAIL_BYTES_MAX);
+        }
+        for prefix in &mut self.prefixes {
+            clean(prefix, KEY_BYTES_MAX);
+        }
+        if let Some(fault) = &mut self.fault {
+            clean(fault, DETAIL_BYTES_MAX);
+        }
+    }
+}
+
+impl Item {
+    /// Describes an item that is not healthy. Each rejected hook is a fault of its own.
+    pub(super) fn list_faults(&self) -> Vec<(Level, String)> {
+        match &self.hooks_from {
+            Some(source) if self.state == INCOMPLETE => source.list_rejections().collect(),
+            Some(_) | None => vec![(self.level, format!("{}: {}", self.name, self.describe()))],
+        }
+    }
+}
+
+impl RejectedHook {
+    fn level(&self) -> Level {
+        match self.kind {
+            Rejection::Shadowed => Level::Warning,
+            Rejection::Invalid | Rejection::Duplicate | Rejection::Refused => Level::Problem,
+        }
+    }
+}

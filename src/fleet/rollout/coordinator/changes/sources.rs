@@ -1,0 +1,109 @@
+//! The changes of keys that hold hooks.
+//!
+//! A host must load such a key before its hook can run. An outcome covers that *load* like a hook, under the name
+//! [`SOURCE_NAME`]. The report that confirms a load also has the loaded hook, which the outcome covers from then on.
+
+use super::hooks::FleetHooks;
+use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
+use crate::fleet::rollout::coordinator::history::KeyChange;
+use crate::fleet::rollout::state::ChangeRecord;
+use crate::fleet::rollout::{Group, HookResult, KeyScope};
+
+/// The number of loads that one change covers on one host. It bounds the record if a prefix holds other keys than hooks.
+const LOADS_MAX: usize = 256;
+
+impl<'a> FleetHooks<'a> {
+    /// Lists the keys from which each host takes hooks.
+    pub(crate) fn list_source_scopes(self) -> impl Iterator<Item = KeyScope> {
+        self.list_sources()
+            .map(|(_, source)| to_scope(source, &source.prefixes))
+    }
+
+    /// Rates the selected prefixes of each host, and its rejected hooks there, with regard to the keys as they are now.
+    ///
+    /// `find_since` returns the index before the last change of some keys.
+    pub(crate) fn rate_sources(
+        self,
+        is_selected: impl Fn(&KeyScope) -> bool,
+        mut find_since: impl FnMut(KeyScope) -> u64,
+    ) -> Vec<HookResult> {
+        let mut results = Vec::new();
+
+        for (host, source) in self.list_sources() {
+            let rejected = source.rejected.iter().map(|hook| &hook.key);
+            for key in source.prefixes.iter().chain(rejected) {
+                let scope = to_scope(source, std::slice::from_ref(key));
+                if is_selected(&scope) {
+                    let load = to_load(source, key);
+                    results.push(self.find(&load, host).rate(find_since(scope)));
+                }
+            }
+        }
+        results
+    }
+
+    /// Adds the loads that a change causes to its record.
+    pub(super) fn cover_loads(self, record: &mut ChangeRecord, change: &KeyChange) {
+        for (host, source) in self.list_sources() {
+            let scope = to_scope(source, &source.prefixes);
+            if !change.is_watched_by(&scope) {
+                continue;
+            }
+
+            let keys = change
+                .keys
+                .keys()
+                .filter(|key| scope.watches(change.api, key));
+            for key in keys.take(LOADS_MAX) {
+                record.cover(&to_load(source, key), host);
+            }
+        }
+    }
+
+    /// Adds the state hooks that have come from the loads of a change to its record.
+    pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
+        let mut loaded = Vec::new();
+
+        for (load, host) in record
+            .list_hooks()
+            .filter(|(group, _)| group.hook == SOURCE_NAME)
+        {
+            let Some((host, report)) = self.reports.hosts.get_key_value(host) else {
+                continue;
+            };
+
+            // The index of a hook in the other keyspace says nothing about this change.
+            let hooks = report.hooks.keys().filter(|group| {
+                group.api == load.api && report.hook_keys.get(&group.hook) == Some(&load.key)
+            });
+            loaded.extend(hooks.map(|group| (group, host)));
+        }
+
+        for (group, host) in loaded {
+            if !self.find(group, host).is_in_previous_rollout() {
+                record.cover(group, host);
+            }
+        }
+    }
+
+    fn list_sources(self) -> impl Iterator<Item = (&'a String, &'a HookSource)> {
+        let hosts = self.reports.hosts.iter();
+        hosts.filter_map(|(host, report)| Some((host, report.source.as_ref()?)))
+    }
+}
+
+fn to_load(source: &HookSource, key: &str) -> Group {
+    Group {
+        api: source.api,
+        key: key.to_owned(),
+        hook: SOURCE_NAME.to_owned(),
+    }
+}
+
+fn to_scope(source: &HookSource, keys: &[String]) -> KeyScope {
+    KeyScope {
+        api: source.api,
+        keys: keys.to_vec(),
+        recursive: true,
+    }
+}

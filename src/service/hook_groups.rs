@@ -1,0 +1,102 @@
+//! The prefixes from which hosts take hooks, according to their reports, and the callers that should not be able to write them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Service;
+use super::observations::list_hook_keys;
+use super::rollout_rights::{identify_sender, may_follow};
+use crate::access::{GUEST, Need, Principal};
+use crate::api::Api;
+use crate::fleet::hook_keys::{GroupHost, HookGroup};
+use crate::membership::reports::Reports;
+use crate::store::Store;
+
+impl Service {
+    /// Returns the prefixes of hooks that the caller may read.
+    pub(crate) fn list_hook_groups(&self, caller: &Principal, reports: &Reports) -> Vec<HookGroup> {
+        let store = self.applied().store.clone();
+        let rules = store.access();
+        let mut roles = BTreeSet::new();
+        if rules.allows(caller, Need::ChangeCluster, "") {
+            roles = list_worker_roles(&store);
+        }
+
+        let mut groups = Vec::new();
+        for ((api, prefix), hosts) in group_hosts(&store, reports) {
+            if !may_follow(&store, caller, api, &prefix) {
+                continue;
+            }
+
+            let may_write = |role: &str| rules.may_write_within(store.grants(), role, api, &prefix);
+            groups.push(HookGroup {
+                trusts_caller: store.can_prove(caller),
+                // In v3, a caller without a user has no role at all.
+                is_open_to_guests: !rules.enabled || api == Api::V2 && may_write(GUEST),
+                worker_roles: roles
+                    .iter()
+                    .filter(|role| may_write(role))
+                    .cloned()
+                    .collect(),
+                api,
+                prefix,
+                hosts,
+            });
+        }
+        groups
+    }
+}
+
+fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<GroupHost>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+
+    for heard in reports.list_heard() {
+        let report = &heard.report;
+        let Some(source) = report.items.find_hook_source() else {
+            continue;
+        };
+        if store
+            .hosts()
+            .get(&report.name)
+            .is_some_and(|host| host.is_revoked)
+        {
+            continue;
+        }
+
+        let sender = identify_sender(store, &heard);
+        let fault = if heard.is_silent() {
+            Some("it is silent".to_owned())
+        } else {
+            source.fault
+        };
+        let hooks = report.items.hooks.iter();
+        let local = hooks.filter(|hook| hook.source.is_none() && hook.hooks_from.is_none());
+        let local_hooks = Vec::from_iter(local.map(|hook| hook.name.clone()));
+        let loaded = list_hook_keys(&report.items.hooks);
+
+        for prefix in source.prefixes {
+            let directory = format!("{prefix}/");
+            let hook_keys = loaded.values().filter(|key| key.starts_with(&directory));
+            let host = GroupHost {
+                name: report.name.clone(),
+                address: report.address.clone(),
+                is_trusted: sender
+                    .as_ref()
+                    .is_some_and(|sender| may_follow(store, sender, source.api, &prefix)),
+                fault: fault.clone(),
+                local_hooks: local_hooks.clone(),
+                hook_keys: hook_keys.cloned().collect(),
+            };
+            groups.entry((source.api, prefix)).or_default().push(host);
+        }
+    }
+    groups
+}
+
+/// Lists the roles of the enrolled workers.
+fn list_worker_roles(store: &Store) -> BTreeSet<String> {
+    let hosts = store.hosts().iter().map(|(_, host)| host);
+    hosts
+        .filter(|host| host.enrolment.token.is_some() && !host.is_revoked)
+        .map(|host| host.enrolment.identity.role.clone())
+        .collect()
+}

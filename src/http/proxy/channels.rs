@@ -1,8 +1,8 @@
 //! A connection of HTTP/2 from a proxy to a member, which the requests of both APIs share.
 
 use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -28,6 +28,9 @@ const STREAM_WINDOW: u32 = 256 << 10;
 /// The window of a connection, which is large enough for all requests: a slow client must not stall the others.
 const CONNECTION_WINDOW: u32 = 1 << 30;
 
+/// The time after which responses to other requests no longer extend a timeout.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(10);
+
 /// The body of a plain request, or of a gRPC call.
 type RequestBody = UnsyncBoxBody<Bytes, Status>;
 
@@ -38,6 +41,8 @@ pub(super) struct Channel {
     pub(super) cluster: String,
     sender: SendRequest<RequestBody>,
     state: watch::Sender<State>,
+    /// The time at which the last head of a response arrived.
+    last_response: Mutex<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,6 +83,7 @@ impl Channel {
             cluster: String::new(),
             sender,
             state: watch::Sender::new(State::Open),
+            last_response: Mutex::new(Instant::now()),
         })
     }
 
@@ -108,6 +114,9 @@ impl Channel {
         *request.uri_mut() = uri.map_err(|error| SendError::Unsent(error.to_string()))?;
 
         let response = self.sender.clone().try_send_request(request).await;
+        if response.is_ok() {
+            *self.last_response() = Instant::now();
+        }
         response.map_err(|mut error| {
             let is_sent = error.take_message().is_none();
             SendError::from_http(is_sent, &error.into_error())
@@ -130,6 +139,23 @@ impl Channel {
     pub(super) async fn probe(&self) -> io::Result<Response<Bytes>> {
         let response = self.send_plain(make_get("/version")).await;
         read_short(response.map_err(io::Error::other)?).await
+    }
+
+    /// Waits until no response has arrived for `time`. A request may be late only because it queues behind others, but that
+    /// excuses no more than [`BUSY_TIME_MAX`].
+    pub(super) async fn quiet_for(&self, time: Duration) {
+        let started = Instant::now();
+        let mut rest = time;
+        while !rest.is_zero() && started.elapsed() < BUSY_TIME_MAX {
+            tokio::time::sleep(rest).await;
+            rest = time.saturating_sub(self.last_response().elapsed());
+        }
+    }
+
+    fn last_response(&self) -> MutexGuard<'_, Instant> {
+        self.last_response
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps new requests away until the member responds again.

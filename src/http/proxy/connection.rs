@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::channels::Channel;
 use super::messages::{SendError, make_get, read_short};
@@ -102,12 +102,15 @@ impl Connection {
     ) -> io::Result<Response<Bytes>> {
         let time_limit = self.time_limit.max(SILENT_AFTER);
         let channel = self.channel();
-        let stays_silent = async {
-            let channel = channel?;
-            sleep(SILENT_AFTER).await;
+        let overdue = async {
+            let Some(channel) = channel else {
+                return sleep(time_limit).await;
+            };
+            channel.quiet_for(SILENT_AFTER).await;
             channel.mark_silent();
-            channel.lost().await;
-            Some(())
+
+            let rest = time_limit.saturating_sub(SILENT_AFTER);
+            let _ = tokio::time::timeout(rest, channel.lost()).await;
         };
         let fetching = async {
             let response = self.send(request).await;
@@ -116,9 +119,8 @@ impl Connection {
 
         tokio::select! {
             biased;
-            Some(()) = stays_silent => Err(io::ErrorKind::TimedOut.into()),
-            // The timer starts in this block, so that it never expires before the one above.
-            response = async { timeout(time_limit, fetching).await } => response?,
+            response = fetching => response,
+            () = overdue => Err(io::ErrorKind::TimedOut.into()),
         }
     }
 

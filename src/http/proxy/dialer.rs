@@ -168,6 +168,14 @@ impl Dialer {
         })
     }
 
+    /// Waits for `time`, and longer while the shared connection to this host delivers responses.
+    pub(crate) async fn quiet_for(&self, address: &Address, time: Duration) {
+        match self.with_host(address, |host| host.channels.first().cloned()) {
+            Some(channel) => channel.quiet_for(time).await,
+            None => sleep(time).await,
+        }
+    }
+
     /// Takes a connection back after its response was read to the end.
     pub(crate) fn release(&self, connection: Connection) {
         if let Transport::Exclusive(connection) = connection.transport {

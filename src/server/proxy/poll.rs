@@ -100,8 +100,13 @@ impl Poller<'_> {
         freshness: Freshness,
         time_limit: Duration,
     ) -> Option<Polled> {
-        let found = tokio::time::timeout(time_limit, self.poll(address, freshness)).await;
-        match found.ok()?.ok()? {
+        let found = tokio::select! {
+            biased;
+            found = self.poll(address, freshness) => found,
+            () = self.upstream.dialer.quiet_for(address, time_limit) => return None,
+        };
+
+        match found.ok()? {
             Found::Member(polled)
                 if polled.is_healthy() && polled.cluster == self.route.cluster =>
             {

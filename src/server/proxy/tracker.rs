@@ -320,9 +320,10 @@ impl Tracker {
         if found.address == *in_use {
             return Ok(found);
         }
-        let recovered = poller
-            .poll_healthy(in_use, Freshness::Recent, LAST_CHANCE)
-            .await;
+
+        // A member without a quorum may respond to other requests, which must not extend this wait.
+        let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
+        let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
     }
 

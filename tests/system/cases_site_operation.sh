@@ -134,7 +134,7 @@ scenario_site_disaster() {
   site_check_boot_alone h4 "$page"
   for host in h1 h2 h3; do host_run "$host" systemctl start --no-block etcd; done
   host_run h6 systemctl restart --no-block etcd
-  within 120 host_run h4 'systemctl show -P StatusText etcd-hooks | grep "2 held ("'
+  within 120 host_run h4 'systemctl show -P StatusText etcd-hooks | grep "^3 held (hooks-from: .*; job: .*; web: "'
   within 60 host_run h6 'journalctl -u etcd-hooks | grep -q "held: .* lacks 4 of the 5 keys"'
   within 60 site_has_hooks held 1
   says "$(print_failure 5 host_run h3 etcdctl doctor)" "h4: hook web: held"

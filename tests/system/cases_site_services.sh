@@ -103,7 +103,7 @@ site_retire_api() {
 }
 
 scenario_site_own_service() {
-  local api_load api_requests=$HOSTS_STATE/h6/api-requests
+  local host api_load api_requests=$HOSTS_STATE/h6/api-requests
   site_guide alice services-and-jobs/list >/dev/null
   guide h4 services-and-jobs/lock >/dev/null
   site_start_load
@@ -121,4 +121,8 @@ scenario_site_own_service() {
   site_retire_api
   site_check_no_outage ""
   is "" cat "$(site_log)"
+
+  # Otherwise doctor would warn other scenarios of the stopped service for an hour.
+  for host in h4 h5; do host_run "$host" systemctl restart etcd; done
+  site_wait_until_redundant
 }

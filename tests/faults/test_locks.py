@@ -291,14 +291,22 @@ def test_one_holder_while_members_are_paused(kind, start, pytestconfig):
 
     queue, stop, holders, turns = Queue(kind, "shared"), threading.Event(), [], []
 
+    last_turn = time.monotonic()
+
     def take_turn(lease, choose):
+        nonlocal last_turn
+
+        # Clients grow more patient while none succeeds, since a busy machine may serve no call in 0.2 s.
+        patience = max(0.2, time.monotonic() - last_turn)
         try:
-            granted = get_response(queue.open(choose.choice(hosts), lease, timeout=choose.uniform(0.01, 0.2)))
+            granted = get_response(queue.open(choose.choice(hosts), lease, timeout=choose.uniform(0.01, patience)))
         except NoAnswer:
             return
         except Refused as error:
             assert error.code == UNAVAILABLE, error
             return
+
+        last_turn = time.monotonic()
         holders.append(lease)
         assert holders == [lease], "two holders"
         time.sleep(choose.uniform(0, 0.05))

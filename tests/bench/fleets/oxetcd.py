@@ -148,7 +148,12 @@ class OxetcdSite(Site):
         directories = try_get(leader, "/v2/keys/services?recursive=true").get("node", {}).get("nodes", [])
         v2_count = sum(len(directory.get("nodes", [])) for directory in directories)
 
-        query = {"key": encode("/services/"), "range_end": encode("/services0"), "count_only": True}
+        query = {
+            "key": encode("/services/"),
+            "range_end": encode("/services0"),
+            "count_only": True,
+            "serializable": True,
+        }
         v3_count = int(json.loads(call(leader, "POST", "/v3/kv/range", query)).get("count", 0))
         return v2_count + v3_count
 

@@ -71,7 +71,7 @@ class SimulatedHost:
         # The index or revision of each announced key.
         self.announced: dict[str, int] = {}
 
-        report = crowd.reports[api]
+        report = crowd.reports[api] | {"isStarting": False}
         self.report = json.dumps(report, separators=(",", ":")).replace(report["name"], name).encode()
 
     async def start(self, address: str, identity: Path) -> None:

@@ -50,6 +50,7 @@ impl Store {
             )),
             LogEntry::V3 { .. }
             | LogEntry::Renewals { .. }
+            | LogEntry::KeyRenewals { .. }
             | LogEntry::ClientUrls { .. }
             | LogEntry::History { .. }
             | LogEntry::Authored { .. } => None,

@@ -9,7 +9,7 @@ use super::observations::{Evidence, ObservedHost};
 use super::redundancy::{ASSUMED_CHECK_PERIOD, REPORT_DELAY};
 use super::timers::{Timer, Timers};
 use crate::fleet::rollout::is_same_service;
-use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
+use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance, Watch};
 
 /// The largest number of companions that the record of one instance keeps.
 const COMPANIONS_MAX: usize = 16;
@@ -22,8 +22,14 @@ pub(super) struct Role<'a> {
     pub(super) key: &'a str,
 }
 
-/// Records the services that have passed a check beside a role on the same host.
+/// Updates the records of which services a role replaces.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    note_companions(state, evidence, timers);
+    observe_regained_services(state, evidence, timers);
+}
+
+/// Records the services that have passed a check beside a role on the same host.
+fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
     for host in before.hosts.keys() {
@@ -36,9 +42,6 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             .filter(|(_, instance)| instance.redundancy == Redundancy::Alone);
 
         for (role, instance) in roles {
-            // Wait for the report of a further check, because a promoted replica keeps its former key until then.
-            let report_age = report.map_or(Duration::ZERO, |report| report.age);
-            let proof_time = longest_check_period(report) + REPORT_DELAY + report_age;
             let candidates = passing
                 .clone()
                 .filter(|(key, _)| *key != role && !instance.companions.contains(*key))
@@ -46,7 +49,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 
             for (key, _) in candidates {
                 let timer = Timer::Companion(host.clone(), role.clone(), key.clone());
-                if timers.elapsed(timer) >= proof_time
+                if timers.elapsed(timer) >= proof_time(report)
                     && let Some(instance) = state.hosts[host].instances.get_mut(role)
                 {
                     instance.companions.insert(key.clone());
@@ -54,6 +57,41 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             }
         }
     }
+}
+
+/// Resumes the observation of each service that a host had given up for a role and runs again, as after a demotion.
+fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
+    let before = state.clone();
+
+    for (group, rollout) in &before.rollouts {
+        for (host, participant) in &rollout.participants {
+            let health = |key: &str| before.instance(host, key).map(|instance| instance.health);
+
+            for key in &participant.former_roles {
+                let timer = Timer::Regained(host.clone(), key.clone());
+                let is_regained = health(key).is_some_and(Health::is_passing)
+                    && timers.elapsed(timer) >= proof_time(evidence.observed.hosts.get(host));
+                if !is_regained || participant.is_losing_service() {
+                    continue;
+                }
+
+                state.update_hooks(host, Some(group), |participant| {
+                    participant.former_roles.remove(key);
+                    if let Some(Watch::Observing { keys }) = &mut participant.watch {
+                        // Drop the role that the host has handed over, so that it counts as new in a further promotion.
+                        keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
+                        keys.push(key.clone());
+                    }
+                });
+            }
+        }
+    }
+}
+
+/// Returns the time until a host has reported a further check. A promoted replica may keep its former key for that long.
+fn proof_time(report: Option<&ObservedHost>) -> Duration {
+    let report_age = report.map_or(Duration::ZERO, |report| report.age);
+    longest_check_period(report) + REPORT_DELAY + report_age
 }
 
 /// Returns the time in which each announcer of a host completes a check.

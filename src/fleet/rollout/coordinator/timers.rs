@@ -22,6 +22,8 @@ pub(super) enum Timer {
     Companion(String, String, String),
     /// An updated host has lost a service while a role that it may be taking over is vacant.
     Promotion(Group, String),
+    /// An instance that an updated host had given up for a role is announced again.
+    Regained(String, String),
     /// An updated host has lost a service, or its service has not returned.
     Lost(Group, String),
     /// The service that an updated host had lost is healthy again.

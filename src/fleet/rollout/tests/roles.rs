@@ -167,3 +167,44 @@ fn a_primary_that_is_released_in_its_turn_learns_of_a_later_takeover() {
     site.report("b", Announced);
     assert_eq!(site.table.state().own("a").taken_over, ["services/web/a"]);
 }
+
+/// Returns a site in which the updated replica b was promoted and is a replica again, and the ID of its change.
+fn promote_and_demote() -> (Site, u64) {
+    let (mut site, change) = update_replica(Down);
+    report_both(&mut site, "a", Down, Down);
+    report_both(&mut site, "b", Down, Announced);
+    site.wait(5);
+
+    site.reports.get_mut("b").expect("a report").services[1].state = Down;
+    report_both(&mut site, "a", Down, Announced);
+    report_both(&mut site, "b", Announced, Down);
+    site.wait(5);
+    (site, change)
+}
+
+#[test]
+fn a_replica_is_observed_again_after_its_demotion() {
+    let (mut site, change) = promote_and_demote();
+    site.update("a", 2);
+    site.update("c", 2);
+    assert_eq!(site.ask("d", 2), "ok");
+
+    report_both(&mut site, "b", Down, Down);
+    site.pass("d", 2);
+    site.wait(35);
+    assert_ne!(site.outcome(change), "succeeded");
+    assert!(site.is_halted());
+}
+
+#[test]
+fn a_second_promotion_is_no_loss_either() {
+    let (mut site, change) = promote_and_demote();
+    report_both(&mut site, "a", Down, Down);
+    report_both(&mut site, "b", Down, Announced);
+    for host in ["a", "c", "d"] {
+        site.update(host, 2);
+    }
+
+    site.wait(35);
+    assert_eq!(site.outcome(change), "succeeded");
+}

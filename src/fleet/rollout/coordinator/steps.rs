@@ -371,6 +371,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     });
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
+        participant.former_roles.clear();
 
         // An agent of 0.2.0 does not wait for its services, so its pass says nothing about them.
         let is_migrated_turn = before.began_index == 0 && before.began_at == 0;

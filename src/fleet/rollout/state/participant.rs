@@ -61,7 +61,7 @@ pub(crate) struct Participant {
     pub(crate) watch: Option<Watch>,
     /// The keys of the instances that have gone down during its unfinished change. Its command probably restarts them.
     pub(crate) disrupted: BTreeSet<String>,
-    /// The keys of the instances that the host has given up for a role since its last turn, as a promoted replica does.
+    /// The keys of the instances that the host has given up for a role since it last passed a turn, as a promoted replica does.
     pub(crate) former_roles: BTreeSet<String>,
     /// The last probe that the hook has confirmed.
     pub(crate) confirmed: u64,
@@ -458,7 +458,6 @@ impl Participant {
         self.began_index = view.index;
         self.request = None;
         self.watch = None;
-        self.former_roles.clear();
     }
 
     /// Transitions to `Applied`, which ends the turn.

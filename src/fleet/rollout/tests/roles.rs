@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::health::backends;
 use super::site::*;
+use crate::fleet::rollout::RolloutStep;
 use crate::fleet::rollout::coordinator::AnnouncerState::{Announced, Down};
 use crate::fleet::rollout::coordinator::{AnnouncerState, ObservedService};
 
@@ -206,5 +207,27 @@ fn a_second_promotion_is_no_loss_either() {
     }
 
     site.wait(35);
+    assert_eq!(site.outcome(change), "succeeded");
+}
+
+#[test]
+fn a_promotion_is_still_no_loss_after_a_turn_that_is_given_back() {
+    let (mut site, change) = update_replica(Down);
+    site.wait(2);
+    report_both(&mut site, "a", Down, Down);
+    report_both(&mut site, "b", Down, Announced);
+
+    site.write("threads", 3);
+    assert_eq!(site.ask("b", 3), "ok");
+    let postponed = RolloutStep::Unable {
+        view: 3.to_view(),
+        reason: "postponed".to_owned(),
+    };
+    assert_eq!(site.send("b", postponed), "ok");
+
+    for host in ["a", "c", "d"] {
+        site.update(host, 2);
+    }
+    site.wait(10);
     assert_eq!(site.outcome(change), "succeeded");
 }

@@ -137,28 +137,6 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     });
 }
 
-/// Ends the assumption that a host's missing instances had peers, after a turn from cluster version 5 has passed without
-/// them. The records of that version do not tell a role from a redundant service.
-pub(super) fn drop_assumed_peers(state: &mut FleetState, host: &str) {
-    let before = state.clone();
-
-    for members in group_by_service(&before).into_values() {
-        let (passing, missing): (Vec<Member<'_>>, Vec<Member<'_>>) = members
-            .into_iter()
-            .partition(|member| member.instance.health.is_passing());
-        let may_be_role = passing.len() <= 1;
-
-        for member in missing.iter().filter(|member| member.host == host) {
-            if may_be_role
-                && member.instance.redundancy == Redundancy::Alone
-                && let Some(instance) = state.hosts[host].instances.get_mut(member.key)
-            {
-                instance.had_peer = false;
-            }
-        }
-    }
-}
-
 /// Returns whether another host announces the service of a key. The key that a dead primary has left does not count.
 fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key: &str) -> bool {
     let Some(service) = ServicePattern::of(key, host) else {

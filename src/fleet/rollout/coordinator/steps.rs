@@ -3,7 +3,7 @@
 use super::failures::{FailureReport, record_failure};
 use super::observations::Evidence;
 use super::queue::{Answer, admit};
-use super::redundancy::{drop_assumed_peers, note_peers};
+use super::redundancy::{note_peers};
 use super::rules::Rule;
 use crate::fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
@@ -372,13 +372,6 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     if has_changed {
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
-
-        // An agent of 0.2.0 does not wait for its services, so its pass says nothing about them.
-        let is_migrated_turn = before.began_index == 0 && before.began_at == 0;
-        let has_awaited_services = step.request.hook.is_some();
-        if is_migrated_turn && has_awaited_services {
-            drop_assumed_peers(state, host);
-        }
 
         // An edit that has arrived during the turn is still untried.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {

@@ -135,8 +135,9 @@ fn a_key_from_before_a_crash_does_not_hide_a_takeover() {
 }
 
 #[test]
-fn a_role_that_moved_before_the_raise_is_no_loss_once_the_turn_has_passed() {
-    for (announcing, halts) in [("b", false), ("b c", true)] {
+fn a_service_that_is_missing_after_a_turn_of_version_5_halts_the_rollout() {
+    // With one other instance it may be a takeover, but it may also be the last of two backends.
+    for announcing in ["b", "b c"] {
         let mut site = Site::new(5, "a b c");
         site.report("a", Announced);
         assert_eq!(site.ask("a", 2), "ok");
@@ -151,8 +152,8 @@ fn a_role_that_moved_before_the_raise_is_no_loss_once_the_turn_has_passed() {
 
         site.pass("a", 2);
         site.wait(40);
-        assert_eq!(site.is_halted(), halts, "{announcing}");
-        assert_eq!(site.ask("b", 2) == "ok", !halts, "{announcing}");
+        assert!(site.is_halted(), "{announcing}");
+        assert_ne!(site.ask("b", 2), "ok", "{announcing}");
     }
 }
 

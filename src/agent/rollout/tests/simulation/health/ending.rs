@@ -219,6 +219,7 @@ impl World {
             }
             if self.now + FINISH_LIMIT / 2 > deadline {
                 self.override_blocked_repair();
+                self.return_role_lost_at_raise(&overview);
             }
         }
 
@@ -265,6 +266,23 @@ impl World {
                 .copied()
                 .find(|id| self.instances[*id].service == Service::Database);
         }
+    }
+
+    /// Switches the database back to a host whose role has moved during a turn at cluster version 5, if the status shows that
+    /// role as lost. The records of that version do not tell a primary from a redundant instance.
+    fn return_role_lost_at_raise(&mut self, overview: &Overview) {
+        let is_shown_as_lost = |id: usize| {
+            overview
+                .rollouts
+                .iter()
+                .flat_map(|rollout| &rollout.hosts)
+                .filter_map(|host| host.service_fault.as_ref())
+                .any(|fault| fault.is_final && fault.reason.contains(&self.instances[id].key))
+        };
+
+        let former = (0..self.instances.len())
+            .find(|id| self.may_mistake_replica(*id) && is_shown_as_lost(*id));
+        self.primary = former.or(self.primary);
     }
 
     /// Resumes the rollouts whose good values have failed because of a fault. The checks have judged each such failure.

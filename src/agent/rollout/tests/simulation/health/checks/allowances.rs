@@ -339,7 +339,7 @@ impl World {
     }
 
     /// Returns whether a replica may count as a down host, because it was the primary before a reboot or a turn at cluster version 5.
-    pub(super) fn may_mistake_replica(&self, id: usize) -> bool {
+    pub(crate) fn may_mistake_replica(&self, id: usize) -> bool {
         let host = self.instances[id].host;
         let turns = &self.judge.grants[self.hosts[host].hooks.clone()];
         let mut grants = turns.iter().chain([&self.judge.hosts[host].reboot]);

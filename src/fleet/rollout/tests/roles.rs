@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::health::backends;
 use super::site::*;
+use crate::fleet::rollout::RolloutStep;
 use crate::fleet::rollout::coordinator::AnnouncerState::{Announced, Down};
 use crate::fleet::rollout::coordinator::{AnnouncerState, ObservedService};
 
@@ -134,8 +135,9 @@ fn a_key_from_before_a_crash_does_not_hide_a_takeover() {
 }
 
 #[test]
-fn a_role_that_moved_before_the_raise_is_no_loss_once_the_turn_has_passed() {
-    for (announcing, halts) in [("b", false), ("b c", true)] {
+fn a_service_that_is_missing_after_a_turn_of_version_5_halts_the_rollout() {
+    // With one other instance it may be a takeover, but it may also be the last of two backends.
+    for announcing in ["b", "b c"] {
         let mut site = Site::new(5, "a b c");
         site.report("a", Announced);
         assert_eq!(site.ask("a", 2), "ok");
@@ -150,8 +152,8 @@ fn a_role_that_moved_before_the_raise_is_no_loss_once_the_turn_has_passed() {
 
         site.pass("a", 2);
         site.wait(40);
-        assert_eq!(site.is_halted(), halts, "{announcing}");
-        assert_eq!(site.ask("b", 2) == "ok", !halts, "{announcing}");
+        assert!(site.is_halted(), "{announcing}");
+        assert_ne!(site.ask("b", 2), "ok", "{announcing}");
     }
 }
 
@@ -206,5 +208,27 @@ fn a_second_promotion_is_no_loss_either() {
     }
 
     site.wait(35);
+    assert_eq!(site.outcome(change), "succeeded");
+}
+
+#[test]
+fn a_promotion_is_still_no_loss_after_a_turn_that_is_given_back() {
+    let (mut site, change) = update_replica(Down);
+    site.wait(2);
+    report_both(&mut site, "a", Down, Down);
+    report_both(&mut site, "b", Down, Announced);
+
+    site.write("threads", 3);
+    assert_eq!(site.ask("b", 3), "ok");
+    let postponed = RolloutStep::Unable {
+        view: 3.to_view(),
+        reason: "postponed".to_owned(),
+    };
+    assert_eq!(site.send("b", postponed), "ok");
+
+    for host in ["a", "c", "d"] {
+        site.update(host, 2);
+    }
+    site.wait(10);
     assert_eq!(site.outcome(change), "succeeded");
 }

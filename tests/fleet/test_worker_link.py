@@ -87,6 +87,17 @@ def test_long_requests_leave_the_watches_of_others_alone(alone):
         assert json.load(watch)["node"]["value"] == "1"
 
 
+def test_a_plain_request_does_not_become_a_grpc_call(alone):
+    member, worker = alone
+
+    # The frame of a request that sets the key "k" to "v".
+    frame = b"\x00\x00\x00\x00\x06\x0a\x01k\x12\x01v"
+    call = ("POST", "/etcdserverpb.KV/Put", frame, {"Content-Type": "application/grpc"})
+    with connect(worker) as stream, send(stream, *call) as response:
+        assert "kvs" not in worker.gateway.call("kv/range", to_range("k"))
+        assert response.status == request(connect(member), *call)[0]
+
+
 def test_liveness_checks_stay_on_the_host(alone):
     member, worker = alone
 
@@ -226,12 +237,17 @@ def test_a_worker_returns_to_its_member_without_failing_a_request(start_cluster)
     assert home.stop() == 0
     wait_for(lambda: worker.find_member() is not home, "the worker fails over")
     cluster.leader()
-    put(worker, "ready", "1")
 
-    with repeating(append) as results, open_watch(worker, "late") as long_poll:
+    # Its JSON takes 6 MiB, so the response is still on its way during the return.
+    large_value = "\x01" * (1 << 20)
+    unread = open_watch(worker, "large")
+    put(worker, "large", large_value)
+
+    with unread, repeating(append) as results, open_watch(worker, "late") as long_poll:
         substitute = worker.find_member()
         home.start()
         wait_for(lambda: worker.find_member() is home, "the worker returns", 3 * TIMEOUT)
+        assert json.load(unread)["node"]["value"] == large_value
         wait_for(lambda: count_connections(worker.process, substitute.client_port) == 0, "the old connection closes")
 
         put(worker, "late", "1")

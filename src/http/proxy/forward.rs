@@ -166,6 +166,7 @@ async fn exchange(
             connection,
             events: content,
             continuation: make_continuation(request, &head.headers),
+            is_finishing: false,
         };
         return Ok(Response::from_parts(head, relay.into_body()));
     }

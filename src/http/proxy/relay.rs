@@ -22,6 +22,8 @@ pub(super) struct Relay {
     pub(super) events: Incoming,
     /// The request that continues a long poll at another member, until the first byte of its response arrives.
     pub(super) continuation: Option<Box<Request<Full<Bytes>>>>,
+    /// Whether it is a long poll whose response has begun.
+    pub(super) is_finishing: bool,
 }
 
 impl Relay {
@@ -39,8 +41,13 @@ impl Relay {
                     if departure == Departure::Failure {
                         return None;
                     }
-                    Box::pin(self.follow_move()).await?;
-                    continue;
+                    if !self.is_finishing {
+                        Box::pin(self.follow_move()).await?;
+                        continue;
+                    }
+
+                    // Take the rest of the event from the old member, which still works.
+                    Box::pin(timeout(self.upstream.time_limit, self.events.frame())).await.ok()?
                 }
             };
             let Some(frame) = frame else {
@@ -51,7 +58,7 @@ impl Relay {
             // HTTP/2 may end with an empty frame, and an empty chunk would be a second end in HTTP/1.
             let data = frame.ok()?.into_data().ok()?;
             if !data.is_empty() {
-                self.continuation = None;
+                self.is_finishing |= self.continuation.take().is_some();
                 return Some((data, self));
             }
         }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
 use hyper::body::Body as _;
+use hyper::header::CONTENT_TYPE;
 use tokio::net::lookup_host;
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::timeout;
@@ -223,6 +224,12 @@ impl Upstream {
 }
 
 fn can_share(request: &Request<Full<Bytes>>) -> bool {
+    // In HTTP/2 the member would run it as a gRPC call, whose status and stream a plain response cannot carry.
+    let content_type = request.headers().get(CONTENT_TYPE);
+    if content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+        return false;
+    }
+
     let target = request.uri().path_and_query();
     let mut head_bytes = target.map_or(0, |target| target.as_str().len());
     head_bytes += request.method().as_str().len();

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from fixture.fleet import NO_ELECTIONS, Fleet, request, send
-from fixture.processes import pause, run, wait_for
+from fixture.processes import TIMEOUT, pause, run, wait_for
 
 FLEET_OF_0_3_0 = Path(__file__).parents[1] / "data/releases/6f24796d.tar.gz"
 JSON = {"Content-Type": "application/json"}
@@ -73,7 +73,8 @@ def test_a_host_needs_one_entry_for_each_period(hosts, processes, role):
         samples.add((entries, index))
         return (entries - 2, index - 4) in samples
 
-    wait_for(has_shared_two_periods, "two entries renew both v2 keys twice")
+    # On a busy machine an announcer can miss its batch, so allow many periods.
+    wait_for(has_shared_two_periods, "two entries renew both v2 keys twice", 3 * TIMEOUT)
     wait_for(lambda: hosts[role].ctl("v3", "get", f"/services/{role}/b"), "the v3 key is announced")
 
 

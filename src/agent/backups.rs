@@ -1,7 +1,8 @@
 //! The status of the scheduled backups of this host.
 //!
 //! `etcd-backup.service` records each result itself, so a backup that was killed or could not start counts too:
-//! `.last-result` has systemd's result and the allowed age, in hours or with a unit, and `.last-success` is touched.
+//! `.last-result` holds systemd's result and the maximum backup age (in hours, or with a unit). A successful backup also
+//! touches `.last-success`.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use serde::Serialize;
 use crate::agent::hook::status;
 use crate::fleet::report::{Item, Level};
 
-/// The state directory of the unit, unless `ETCDCTL_BACKUP_STATE` names another.
+/// The state directory of `etcd-backup.service`. `ETCDCTL_BACKUP_STATE` overrides it.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
 
 /// The links that systemd keeps while the timer is enabled, and while it is active.
@@ -25,17 +26,17 @@ const TIMER_LINKS: [&str; 2] = [
 /// The file that systemd touches when the timer elapses.
 const TIMER_STAMP: &str = "/var/lib/systemd/timers/stamp-etcd-backup.timer";
 
-/// A day, the timer's random delay, and an hour to spare.
+/// The default age at which a backup is overdue: one day, plus the timer's random delay, plus an hour of margin.
 const AGE_HOURS_MAX: u64 = 26;
 
 const HOUR: u64 = 3600;
 
-/// The result of the backups so far.
+/// The status of this host's scheduled backups.
 #[derive(Debug, Serialize)]
 pub(crate) struct BackupStatus {
     /// The time of the last success, in seconds since 1970.
     pub(crate) succeeded_at: Option<u64>,
-    /// The result of the last attempt, if that failed.
+    /// systemd's result for the last backup attempt, if the attempt failed.
     pub(crate) failure: Option<String>,
     /// Whether backups are scheduled and the last success is too old.
     pub(crate) is_overdue: bool,
@@ -44,20 +45,22 @@ pub(crate) struct BackupStatus {
 impl BackupStatus {
     /// Reads the status; returns `None` if this host makes no backups.
     pub(crate) fn read() -> io::Result<Option<Self>> {
-        let own = env::var_os("ETCDCTL_BACKUP_STATE").filter(|path| !path.is_empty());
-        let scheduled_at = match &own {
+        let custom_directory = env::var_os("ETCDCTL_BACKUP_STATE").filter(|path| !path.is_empty());
+        let scheduled_at = match &custom_directory {
             Some(directory) => modified(directory),
             None => TIMER_LINKS.iter().find_map(modified),
         };
-        let directory = own.map_or(PathBuf::from(DIRECTORY), PathBuf::from);
+
+        let directory = custom_directory.map_or(PathBuf::from(DIRECTORY), PathBuf::from);
         let record = match fs::read_to_string(directory.join(".last-result")) {
             Ok(text) => Some(text),
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             Err(_) if scheduled_at.is_none() => return Ok(None),
             Err(_) => None,
         };
+
         let mut words = record.as_deref().unwrap_or("success").split_whitespace();
-        // A full disk leaves the file empty.
+        // Treat an empty file as a failure, because a full disk leaves the file empty.
         let result = words.next().unwrap_or("not recorded");
         let age: Vec<&str> = words.take_while(|word| !word.starts_with('#')).collect();
         let hours = age.first().and_then(|hours| hours.parse::<u64>().ok());
@@ -65,10 +68,13 @@ impl BackupStatus {
             Ok(length) => length.as_secs(),
             Err(_) => hours.unwrap_or(AGE_HOURS_MAX).saturating_mul(HOUR),
         };
+
         let succeeded_at = modified(directory.join(".last-success"));
-        // The unit of earlier releases recorded nothing.
-        let elapsed_at = modified(TIMER_STAMP).filter(|_| record.is_none());
+        // Without a record, fall back to the timer's stamp, because the unit of earlier releases wrote no record.
+        let timer_stamp = modified(TIMER_STAMP);
+        let elapsed_at = if record.is_none() { timer_stamp } else { None };
         let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));
+
         Ok(Some(Self {
             succeeded_at,
             failure: (result != "success").then(|| result.to_owned()),

@@ -1,6 +1,7 @@
-//! The drain of this host, as its announcers and locks follow it.
+//! Tracks whether this host is drained, for announcers and locks.
 //!
-//! Only the local daemon knows the name of the host. While it is down or has no quorum, the other members are asked by that name.
+//! Only the local daemon knows the name of the host. While the daemon is down or has no quorum, the drains of that name
+//! are fetched from the other members.
 
 use std::future::pending;
 use std::pin::pin;
@@ -16,10 +17,10 @@ use crate::cluster::Address;
 use crate::fleet::rollout::HostDrains;
 use crate::host::stderr::{self, escape_controls};
 
-/// The longest time for one check.
+/// The timeout for one check of whether this host is drained.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a poll, which the daemon ends after 30 s. Each [`DrainWatch::confirm`] restarts it.
+/// The timeout of a long poll, which the daemon normally ends after 30 s. Each [`DrainWatch::confirm`] restarts the timeout.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay after a request that failed, and the shortest time between two checks.
@@ -28,15 +29,15 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The longest time for the local daemon to respond, before the other members are asked too.
 const HEDGE_AFTER: Duration = Duration::from_millis(500);
 
-/// The time after which a server without drains is asked again, since it may have been upgraded.
+/// The delay before retrying a server that does not support drains, in case it has been upgraded.
 const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(30);
 
-/// The result of the last check that succeeded.
+/// The drain state of this host, according to the last successful check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HostState {
     Unknown,
     Active,
-    /// Drained, with a sentence that has the reasons.
+    /// The host is drained. The message lists the reasons.
     Drained(String),
 }
 
@@ -51,13 +52,14 @@ impl HostState {
 }
 
 impl From<&HostDrains> for HostState {
-    fn from(own: &HostDrains) -> Self {
-        // Another member tells the reasons only to root.
-        let reasons = own.drains.iter().map(|drain| match drain.reason.as_str() {
+    fn from(host: &HostDrains) -> Self {
+        // Replace an empty reason with a hint, because remote members reveal the reasons only to root.
+        let reasons = host.drains.iter().map(|drain| match drain.reason.as_str() {
             "" => String::from("see etcdctl host list"),
             reason => escape_controls(reason).into(),
         });
         let reasons = Vec::from_iter(reasons).join("; ");
+
         if reasons.is_empty() {
             Self::Active
         } else {
@@ -68,44 +70,48 @@ impl From<&HostDrains> for HostState {
 
 /// An observer of this host's drains.
 pub(crate) struct DrainWatch {
-    /// None if drains do not apply.
+    /// The daemon to ask about drains, or `None` if drains do not apply.
     daemon: Option<Daemon>,
     state: watch::Sender<HostState>,
-    /// The name of this host, once it is known. Held during a check, so that an older result does not replace a newer one.
+    /// The name of this host, once it is known. The mutex serializes checks, so an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision of the last change of any drain, as the last shared renewal has found it.
+    /// The revision at which any drain last changed, as reported by the latest shared TTL renewal.
     confirmations: watch::Sender<u64>,
-    /// The warning that drains have no effect; none for a command that ignores them anyway.
+    /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
 }
 
-/// The response to a check.
+/// The result of asking the cluster whether this host is drained.
 enum Checked {
     ByDaemon(HostDrains),
     ByOtherMember(HostDrains),
     /// Drains do not apply to this command.
     Inapplicable,
-    /// They would apply, but the endpoint does not tell which host this is.
+    /// Drains cannot be checked, because the endpoint does not identify this host.
     Hidden(String),
 }
 
-/// The daemon that may run on this host.
+/// The connection to this host's daemon, which may not be running.
 struct Daemon {
     client: Client,
     /// Whether the command was given other endpoints, and so works without the daemon.
     is_optional: bool,
-    /// Whether the command's endpoints include it. Otherwise it may belong to another cluster.
+    /// Whether the daemon is among the command's endpoints. If not, it may belong to another cluster.
     is_endpoint: bool,
-    /// The command's own client.
+    /// The client for the command's endpoints.
     cluster: Arc<Client>,
 }
 
 impl Daemon {
+    /// Returns whether the daemon is known to belong to a different cluster than the command's endpoints.
     async fn is_foreign(&self) -> bool {
         if self.is_endpoint {
             return false;
         }
-        matches!((self.cluster.fetch_cluster_id().await, self.client.cluster_id()), (Some(one), Some(other)) if one != other)
+
+        let cluster_id = self.cluster.fetch_cluster_id().await;
+        let daemon_id = self.client.cluster_id();
+        matches!((cluster_id, daemon_id), (Some(cluster_id), Some(daemon_id)) if cluster_id != daemon_id)
     }
 
     /// Fetches the drains from the daemon or, if that fails or takes longer than `hedge`, from another member.
@@ -116,16 +122,19 @@ impl Daemon {
     ) -> Result<Checked, RecordError> {
         let mut local = pin!(async {
             let fetched = self.client.fetch_own_records().await;
-            let fetched = fetched.map(|own| Checked::ByDaemon(own.into()));
+            let fetched = fetched.map(|records| Checked::ByDaemon(records.into()));
             (fetched.or_else(accept_final)).inspect_err(|_| _ = self.client.reload_credentials())
         });
+
         let members = self.cluster.members();
         let error = match timeout(hedge, &mut local).await {
             Ok(Ok(checked)) => return Ok(checked),
             Ok(Err(error)) => error,
             Err(_) => {
-                let (busy, mut others) = (self.client.members(), members.clone());
+                let busy = self.client.members();
+                let mut others = members.clone();
                 others.retain(|member| busy.first() != Some(member));
+
                 let other = pin!(self.fetch_by_name(name, &others));
                 match select_ok([Either::Left(local), Either::Right(other)]).await {
                     Ok((checked, _)) => return Ok(checked),
@@ -133,7 +142,8 @@ impl Daemon {
                 }
             }
         };
-        // The daemon is asked too: a standby that cannot forward still redirects.
+
+        // Include the local daemon in the retry, because a standby that cannot forward a request can still redirect it.
         self.fetch_by_name(name, &members).await.or(Err(error))
     }
 
@@ -149,6 +159,7 @@ impl Daemon {
             };
             self.cluster.fetch_drains(name, members).await
         };
+
         let fetched = fetching.await.map(Checked::ByOtherMember);
         fetched.or_else(accept_final)
     }
@@ -165,7 +176,7 @@ fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
 }
 
 impl DrainWatch {
-    /// Creates the observer for a client. `connect` makes a client of the daemon, which needs no user.
+    /// Creates a drain observer for `cluster`. `connect` builds the client for the local daemon, which needs no login.
     pub(crate) fn new(
         cluster: &Arc<Client>,
         has_several_endpoints: bool,
@@ -178,6 +189,7 @@ impl DrainWatch {
         } else {
             daemon.socket().map(|socket| vec![socket])
         };
+
         Self::of(addresses.map(|addresses| Daemon {
             client: connect(addresses),
             is_optional: !is_endpoint || has_several_endpoints,
@@ -236,12 +248,12 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision of the last change of any drain, which must be current. This replaces the periodic check.
+    /// Records the revision at which any drain last changed, which postpones the periodic check. `revision` must be up to date.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
 
-    /// Updates the state by a linearizable read.
+    /// Refreshes the drain state with a linearizable read.
     pub(crate) async fn check(&self, limit: Duration) -> Result<(), String> {
         let Some(daemon) = &self.daemon else {
             return Ok(());
@@ -261,10 +273,11 @@ impl DrainWatch {
             _ if daemon.is_foreign().await => Checked::Inapplicable,
             fetched => fetched.map_err(|error| error.to_string())?,
         };
+
         let state = match &checked {
-            Checked::ByDaemon(own) | Checked::ByOtherMember(own) => {
-                *name = Some(own.host.clone());
-                HostState::from(own)
+            Checked::ByDaemon(drains) | Checked::ByOtherMember(drains) => {
+                *name = Some(drains.host.clone());
+                HostState::from(drains)
             }
             Checked::Inapplicable => HostState::Active,
             Checked::Hidden(why) => {
@@ -275,13 +288,14 @@ impl DrainWatch {
                 HostState::Active
             }
         };
+
         if state != self.state() {
             self.state.send_replace(state);
         }
         Ok(checked)
     }
 
-    /// Keeps the state current. Never returns.
+    /// Keeps the drain state up to date. Never returns.
     pub(crate) async fn follow<T>(&self) -> T {
         let Some(daemon) = &self.daemon else {
             return pending().await;
@@ -290,14 +304,15 @@ impl DrainWatch {
         let mut confirmations = self.confirmations.subscribe();
         loop {
             match self.read(daemon, CHECK_TIMEOUT).await {
-                // The poll is only a trigger: a member that lags behind may respond to it.
+                // Use the poll only to trigger the next read, because a lagging member may respond to the poll with stale data.
                 Ok(Checked::ByDaemon(HostDrains { revision, .. })) => {
                     let is_confirmed = confirmations.borrow_and_update().has_changed();
                     let poll = self.wait_for_change(&daemon.client, revision, is_confirmed);
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // Only here: the limit of another check may be too short to conclude that.
+                // Assume that the host is not drained if an optional daemon is unreachable. `check` does not assume this,
+                // because its timeout may be too short to tell.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }
@@ -306,8 +321,9 @@ impl DrainWatch {
         }
     }
 
-    /// Waits until a drain may have changed after `revision`, or until neither the daemon nor a renewal has ruled that out for
-    /// [`POLL_TIMEOUT`].
+    /// Waits until a drain may have changed after `revision`.
+    ///
+    /// Also returns when the long poll ends, or after [`POLL_TIMEOUT`] without a call to [`Self::confirm`].
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {

@@ -1,4 +1,4 @@
-//! The last journal lines of systemd units. A service that cannot start says why there, and not in the output of `systemctl`.
+//! Reads the last journal lines of systemd units. A service that cannot start logs the cause there, not to `systemctl`.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -12,21 +12,25 @@ use tokio::time::timeout;
 use crate::escape::escape_controls;
 use crate::fleet::report::JOURNAL_BYTES_MAX;
 
-/// The longest waits for journald to store what it has received, and for the lines. Both delay a rollback.
+/// The timeout for `journalctl --sync`. It is short, because the wait delays a rollback.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The timeout for reading one unit's journal. It is short, because the wait delays a rollback.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
 const UNITS_MAX: usize = 8;
 
-/// The number of entries of each unit. A stack trace and systemd's own messages often follow the cause.
+/// The number of entries to read per unit. It allows for a stack trace and systemd's messages after the actual error.
 const ENTRIES_MAX: usize = 60;
 
 const LINE_BYTES_MAX: usize = 300;
 
-/// The most that is read of one unit. journald splits a service's output into entries of 48 KiB.
+/// The maximum number of bytes to read per unit. A single journal entry can be as large as 48 KiB.
 const READ_BYTES_MAX: u64 = 4 << 20;
 
-/// Returns the last lines of each unit since a time in seconds since 1970, below its name. It is empty without a journal.
+/// Returns each unit's last journal lines after the Unix time `since`, under a heading with the unit's name.
+///
+/// The result is empty if the host has no journal.
 pub(crate) async fn read_last_lines(units: &BTreeSet<String>, since: u64) -> String {
     let _ = timeout(SYNC_TIMEOUT, run_journalctl(&["--sync"])).await;
 
@@ -49,7 +53,7 @@ async fn read_unit(unit: &str, since: u64) -> Option<String> {
     let since = format!("--since=@{since}");
     let count = format!("--lines={ENTRIES_MAX}");
 
-    // Ask for the newest entries first, because releases of systemd differ in the end that `--lines` takes with `--since`.
+    // Use `--reverse` to get the newest entries, because with `--since` some systemd releases apply `--lines` to the oldest.
     let arguments = [
         "--reverse",
         "--all",
@@ -65,7 +69,7 @@ async fn read_unit(unit: &str, since: u64) -> Option<String> {
     Some(Vec::from_iter(messages).join("\n"))
 }
 
-/// Returns the message of an entry. One that is not printable text is an array of bytes.
+/// Returns the message of a JSON journal entry. journalctl encodes unprintable messages as byte arrays.
 fn parse_message(entry: &str) -> Option<String> {
     let mut entry: serde_json::Value = serde_json::from_str(entry).ok()?;
     let message = entry.get_mut("MESSAGE")?.take();

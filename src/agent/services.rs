@@ -1,4 +1,4 @@
-//! The services of this host, as their announcers report them to its daemon. Hooks and reboots wait for their return.
+//! The services of this host, as reported by their announcers. Hooks and reboots wait until they are announced again.
 
 use std::io;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::client::report::read_own_report;
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Item, NOT_RUNNING, Report, STOPPING};
 use crate::fleet::rollout::{matches_service_name, to_service_keys};
 
-/// The time between two reads of the report, which do not leave this host.
+/// The interval between reads of the host report. It can be short, because the reads are local.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The time in which all announcers and locks repeat their statuses to a new daemon, in milliseconds.
+/// The time that announcers and locks need to resend their statuses to a restarted daemon, in milliseconds.
 const STATUS_DELAY_MS: i64 = 3000;
 
 /// The longest wait for a daemon that may be restarting.
@@ -26,12 +26,12 @@ const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalService {
     pub(crate) key: String,
-    /// The key with its keyspace, by which the cluster knows the instance.
+    /// The key, qualified by its keyspace. This name identifies the instance in the cluster.
     pub(crate) name: String,
 }
 
 impl LocalService {
-    /// Selects the statuses of its announcers. Those of 0.2.0 do not name their keyspace.
+    /// Returns the statuses of this service's announcers. Falls back to the bare key, because 0.2.0 reports no keyspace.
     pub(crate) fn select<'a>(&self, announcers: &'a [Item]) -> impl Iterator<Item = &'a Item> {
         let has_exact = announcers.iter().any(|item| item.label() == self.name);
         announcers.iter().filter(move |item| {
@@ -43,12 +43,12 @@ impl LocalService {
         })
     }
 
-    /// Returns the systemd unit that its announcer is bound to.
+    /// Returns the systemd unit that this service's announcer is bound to.
     pub(crate) fn find_unit<'a>(&self, announcers: &'a [Item]) -> Option<&'a str> {
         self.select(announcers).find_map(to_unit)
     }
 
-    /// Returns whether a hook with these `services` affects it.
+    /// Returns whether a hook whose `services` setting is `names` affects this service. `None` matches every service.
     pub(crate) fn is_affected(&self, names: Option<&[String]>, announcers: &[Item]) -> bool {
         let unit = self.find_unit(announcers);
         names.is_none_or(|names| {
@@ -58,32 +58,32 @@ impl LocalService {
         })
     }
 
-    /// Returns whether it is in a list of keys from the cluster's records.
+    /// Returns whether this service is in `keys`, a list of service keys from the cluster's records.
     pub(crate) fn is_among(&self, keys: &[String]) -> bool {
         let recorded = to_service_keys(&[std::slice::from_ref(&self.name)]);
         recorded.iter().any(|key| keys.contains(key))
     }
 }
 
-/// The progress of a service's return. Of two announcers of one key, the greater counts.
+/// A service's progress towards being announced again. If a key has several announcers, the greatest variant applies.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServiceReturn {
     /// No announcer runs.
     Stopped,
     Stopping,
     Complete,
-    /// Only a drain keeps it out.
+    /// The service would be announced if the host were not drained.
     Drained,
-    /// It is announced, and its stop delay has not passed since.
+    /// The service is announced, but load balancers may not have picked it up yet.
     Settling,
-    /// Its announcer has this status.
+    /// The service is not announced. The text describes its announcer's status.
     Missing(String),
 }
 
 impl ServiceReturn {
     pub(crate) fn of(key: &str, services: &[Item]) -> Self {
-        let own = services.iter().filter(|item| item.key_or_name() == key);
-        let rated = own.map(|item| match item.state.as_str() {
+        let announcers = services.iter().filter(|item| item.key_or_name() == key);
+        let states = announcers.map(|item| match item.state.as_str() {
             NOT_RUNNING => Self::Stopped,
             STOPPING => Self::Stopping,
             ANNOUNCED if item.is_settling => Self::Settling,
@@ -91,11 +91,11 @@ impl ServiceReturn {
             _ if is_only_drained(item) => Self::Drained,
             _ => Self::Missing(item.describe()),
         });
-        rated.max().unwrap_or(Self::Stopped)
+        states.max().unwrap_or(Self::Stopped)
     }
 }
 
-/// Lists the services that must return after a disruption; none if the caller cannot have the report of this host.
+/// Lists the services that must be announced again after a disruption. The list is empty if the host report is unreadable.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
     let report = read_complete_report(client).await;
     report.as_ref().map(list_reported).unwrap_or_default()
@@ -112,7 +112,7 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
         let report = read_own_report(client).await;
         let is_restarting = match &report {
             Ok(report) => is_incomplete(report, Timestamp::now()),
-            // The units name the socket also on a host without a daemon.
+            // Retry only if the socket file exists, because the units configure its path even on hosts without a daemon.
             Err(error) => {
                 error.kind() == io::ErrorKind::NotConnected
                     && client.local_daemon().existing_socket().is_some()
@@ -126,7 +126,7 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
     }
 }
 
-/// Lists the services whose keys may exist, and the healthy ones that a drain keeps out.
+/// Lists the services that may be announced, and the healthy services that are withdrawn only because of a drain.
 pub(crate) fn list_reported(report: &Report) -> Vec<LocalService> {
     let items = report.items.services.iter();
     let live = items.filter(|item| may_be_announced(item) || is_only_drained(item));
@@ -134,6 +134,7 @@ pub(crate) fn list_reported(report: &Report) -> Vec<LocalService> {
         key: item.key_or_name().to_owned(),
         name: item.label(),
     }));
+
     services.sort();
     services.dedup();
     services
@@ -178,7 +179,7 @@ pub(crate) fn may_be_announced(service: &Item) -> bool {
 }
 
 pub(crate) fn is_only_drained(service: &Item) -> bool {
-    // Announcers and daemons of 0.2.0 lack the field, and have a detail only for a failure.
+    // Fall back to `detail`, because 0.2.0 does not report `is_failing` and sets a detail only on failure.
     service.state == DRAINED && !service.is_failing.unwrap_or(!service.detail.is_empty())
 }
 

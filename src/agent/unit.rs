@@ -11,17 +11,17 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,InactiveExitTimestampMonotonic,BindsTo,Requires,PartOf";
 
-/// A unit at one moment.
+/// A snapshot of a systemd unit's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnitState {
     active_state: String,
     sub_state: String,
     has_job: bool,
-    /// The monotonic time of its last start. It is zero if systemd has unloaded the unit since.
+    /// The monotonic time of the unit's last start, or zero if systemd has unloaded the unit since.
     started_at: u64,
-    /// The units whose end stops this one.
+    /// The units in `BindsTo=`. This unit stops when any of them becomes inactive.
     pub(super) binds_to: Vec<String>,
-    /// The other units whose stop and restart jobs extend to this one.
+    /// The units in `Requires=` and `PartOf=`, whose stop and restart jobs propagate to this unit.
     pub(super) depends_on: Vec<String>,
 }
 
@@ -77,7 +77,7 @@ impl UnitState {
         matches!(self.active_state.as_str(), "inactive" | "failed") && !self.has_job
     }
 
-    /// Returns whether the unit is starting or has a job, other than in the pause of `Restart=`.
+    /// Returns whether the unit is activating or has a queued job, unless it is only waiting for an automatic restart.
     pub(crate) fn is_starting(&self) -> bool {
         (self.active_state == "activating" || self.has_job) && !self.awaits_restart()
     }

@@ -13,23 +13,25 @@ use crate::fleet::rollout::ChangeOutcome;
 
 pub(crate) const HISTORY_PATH: &str = "/v2/history";
 
-/// The header in which a client names the person behind it, percent-encoded. Nothing verifies it.
+/// The header in which a client names the person who runs it, percent-encoded. The name is not verified.
 pub(crate) const CLAIM_HEADER: &str = "x-oxetcd-claim";
 
-/// The limits of one file: its keys, and the bytes of their full names and values.
+/// The maximum number of keys in one applied file.
 pub(crate) const APPLY_KEYS_MAX: usize = 20_000;
+
+/// The maximum total size of the full key names and values in one applied file.
 pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// The longest name of a file.
+/// The maximum length of an applied file's name.
 pub(crate) const FILE_BYTES_MAX: usize = 255;
 
-/// A key or a value. In JSON it is a string or, unless it is UTF-8, `{"base64":"..."}`.
+/// A key or a value. Its JSON form is a string if it is valid UTF-8, and `{"base64":"..."}` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ByteString(pub(crate) Bytes);
 
-/// The keys that some prefixes are to have.
+/// The desired content of a set of prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WantedKeys {
@@ -39,10 +41,10 @@ pub(crate) struct WantedKeys {
     pub(crate) prefixes: Vec<String>,
     /// Full keys with their values, in any order.
     pub(crate) keys: Vec<(String, ByteString)>,
-    /// The name of the file, which tells two owners of a prefix apart.
+    /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes below which a key is written even with an equal value, if that lacks a proof of its author.
+    /// The prefixes that hold hooks. An unchanged key below them is still rewritten if its author is not verified.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -51,7 +53,7 @@ pub(crate) struct WantedKeys {
     pub(crate) hook_prefixes: Vec<String>,
 }
 
-/// The change of one key. It has neither value if they were left out.
+/// The change of one key. `before` and `after` are both `None` if the response omits values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct KeyDiff {
@@ -60,13 +62,13 @@ pub(crate) struct KeyDiff {
     pub(crate) before: Option<ByteString>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) after: Option<ByteString>,
-    /// Whether it had a TTL or a lease before.
+    /// Whether the key had a TTL or a lease before the change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_temporary: bool,
-    /// Whether it has one afterwards.
+    /// Whether the key has a TTL or a lease after the change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_temporary: bool,
-    /// The file that applied it last, if that is another one. Only in a [`PlannedChange`].
+    /// The file that last applied this key, if it is not the file being applied. Set only in a [`PlannedChange`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) other_file: Option<String>,
 }
@@ -81,10 +83,10 @@ pub(crate) struct PlannedChange {
     pub(crate) state: String,
     /// The index or revision of the store.
     pub(crate) index: u64,
-    /// Whether one of those keys, or of the wanted ones, is below a prefix that was applied as secret.
+    /// Whether any existing or desired key is below a prefix that was applied as secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
-    /// The labels of the prefixes that the file has applied before and no longer has, although they still have keys.
+    /// The prefixes that an earlier version of the file managed and this version omits, and that still contain keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) dropped_prefixes: Vec<String>,
 }
@@ -97,7 +99,7 @@ pub(crate) struct ApplyRequest {
     pub(crate) expect: Option<String>,
     #[serde(default)]
     pub(crate) message: String,
-    /// Whether the coordinator undoes the change if it is the sole suspect of a failure.
+    /// Whether the coordinator undoes this change if a rollout fails and no other change could be the cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) undo_on_failure: bool,
     /// Whether the history withholds the values below these prefixes from now on.
@@ -106,7 +108,7 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether the key is written only for the proof of its author.
+    /// Returns whether the key is rewritten with the same value, only to record a verified author.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after
@@ -125,7 +127,7 @@ impl ApplyRequest {
 #[serde(deny_unknown_fields)]
 pub(crate) struct UndoRequest {
     pub(crate) id: u64,
-    /// Whether it may empty a prefix.
+    /// Whether the undo may remove all keys below a prefix.
     #[serde(default)]
     pub(crate) force: bool,
     #[serde(default)]
@@ -135,7 +137,7 @@ pub(crate) struct UndoRequest {
 /// The result of a request that changes something.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppliedChange {
-    /// None if nothing differed.
+    /// The change's ID in the history, or `None` if nothing changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<u64>,
     /// The index or revision at which the change is complete.
@@ -145,14 +147,14 @@ pub(crate) struct AppliedChange {
     pub(crate) removed: usize,
 }
 
-/// A record of the history, as far as its reader may see it.
+/// A history record, reduced to what the caller may read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HistoryEntry {
     pub(crate) id: u64,
     /// The time in RFC 3339.
     pub(crate) time: String,
-    /// The caller, as a member has verified it.
+    /// The identity of the change's author, as verified by a member.
     pub(crate) by: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) claim: Option<String>,
@@ -167,7 +169,7 @@ pub(crate) struct HistoryEntry {
     pub(crate) file: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) undoes: Option<u64>,
-    /// None for administration.
+    /// The keyspace of the changed keys, or `None` for an administrative action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) api: Option<Api>,
     /// The index or revision at which the change is complete.
@@ -176,33 +178,33 @@ pub(crate) struct HistoryEntry {
     pub(crate) key_count: usize,
     pub(crate) keys: Vec<KeyDiff>,
     pub(crate) has_values: bool,
-    /// Whether keys or values are not kept, so that it cannot be undone.
+    /// Whether some keys or values were not recorded, so that the change cannot be undone.
     pub(crate) is_partial: bool,
-    /// Whether it has secret keys, so that its values are sent only on request.
+    /// Whether the change includes secret keys, so that its values are sent only on request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
     /// The outcome of a recent change whose keys a hook watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<ChangeOutcome>,
-    /// The ID of the change that has undone such a change.
+    /// The ID of the change that undid this change. Set only for recent changes whose keys a hook watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) undone_by: Option<u64>,
 }
 
-/// A selection of records.
+/// A filter for history records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HistoryQuery {
-    /// A key, with all keys below it.
+    /// The key whose changes to list, including changes of the keys below it.
     pub(crate) key: Option<String>,
     pub(crate) api: Option<Api>,
     pub(crate) id: Option<u64>,
-    /// The ID above all selected ones.
+    /// An exclusive upper bound on record IDs, for paging.
     pub(crate) before: Option<u64>,
     pub(crate) max_index: Option<u64>,
     pub(crate) limit: Option<usize>,
     /// Whether records have all their keys with values, instead of the first few names.
     pub(crate) values: bool,
-    /// Whether that includes the records with secret keys. Members before 0.4.0 refuse it.
+    /// Whether to return the values of records with secret keys too. Members before 0.4.0 reject this parameter.
     pub(crate) secrets: bool,
 }
 
@@ -210,11 +212,11 @@ pub(crate) struct HistoryQuery {
 pub(crate) struct HistoryPage {
     /// The records, newest first.
     pub(crate) changes: Vec<HistoryEntry>,
-    /// Whether the query selects older ones too.
+    /// Whether older records also match the query.
     pub(crate) more: bool,
     /// The tracked prefixes that the reader may read, or that contain the key of the query.
     pub(crate) tracked: Vec<TrackedPrefix>,
-    /// The reader, as [`HistoryEntry::by`] would name it.
+    /// The caller's identity, in the format of [`HistoryEntry::by`].
     pub(crate) caller: String,
 }
 
@@ -237,7 +239,7 @@ pub(crate) enum ChangeRefusal {
         "hooks from keys need cluster version 6: upgrade all members, run etcdctl cluster-version raise, and apply the hooks again"
     )]
     NoProofs,
-    /// A connection on the way to the members does not prove who responds.
+    /// A connection between the host and the members does not authenticate the server.
     #[error("hooks from keys need a verified connection, but {0}")]
     Unverified(String),
     /// The caller lacks a right on this prefix.
@@ -256,7 +258,7 @@ pub(crate) enum ChangeRefusal {
     Outdated,
     #[error("the history has no change {0} that the caller may read: etcdctl history lists them")]
     Unknown(u64),
-    /// `keys` are the first of `count`.
+    /// `count` keys were modified after change `id`. `keys` lists the first few.
     #[error(
         "cannot undo change {id}, because keys have changed since: {}; undo the later changes first",
         list_first(.keys, .count)
@@ -274,7 +276,7 @@ pub(crate) enum ChangeRefusal {
     Contended,
 }
 
-/// The body of a refusal.
+/// The HTTP response body for a refused request.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RefusedChange {
     pub(crate) message: String,
@@ -289,7 +291,7 @@ fn list_first(keys: &[String], count: &usize) -> String {
 }
 
 impl HistoryQuery {
-    /// Returns it as a query string.
+    /// Encodes the filter as a URL query string.
     pub(crate) fn encode(&self) -> String {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let pairs = [
@@ -302,6 +304,7 @@ impl HistoryQuery {
             ("values", Some(self.values.to_string())),
             ("secrets", self.secrets.then(|| true.to_string())),
         ];
+
         let given = (pairs.into_iter()).filter_map(|(name, value)| Some((name, value?)));
         form_urlencoded::Serializer::new(String::new())
             .extend_pairs(given)
@@ -336,7 +339,7 @@ impl HistoryQuery {
 }
 
 impl ByteString {
-    /// Returns it as text, with replacement characters for invalid UTF-8.
+    /// Returns the bytes as text, with replacement characters for invalid UTF-8.
     pub(crate) fn to_text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }

@@ -34,9 +34,9 @@ pub(crate) struct HookKeys {
 pub(crate) struct HookKey {
     pub(crate) key: String,
     pub(crate) value: ByteString,
-    /// The index or revision of its last write.
+    /// The index or revision of the key's last write.
     pub(crate) modified: u64,
-    /// The reason why no host may run it. The field is required, so that its absence never passes for a proof.
+    /// The reason why no host may run this hook. The JSON field is required, so that omitting it never implies trust.
     #[serde(deserialize_with = "Option::deserialize")]
     pub(crate) distrust: Option<Distrust>,
 }
@@ -70,11 +70,11 @@ pub(crate) struct HookGroup {
     pub(crate) api: Api,
     pub(crate) prefix: String,
     pub(crate) hosts: Vec<GroupHost>,
-    /// Whether the hooks that the caller applies get a proof of their author.
+    /// Whether hooks that the caller applies are recorded with a verified author, so that hosts trust them.
     pub(crate) trusts_caller: bool,
-    /// Whether callers without credentials may write below it.
+    /// Whether callers without credentials may write below the prefix.
     pub(crate) is_open_to_guests: bool,
-    /// The roles of workers that may write below it. Only root is told.
+    /// The worker roles that may write below the prefix. Empty unless the caller is root.
     pub(crate) worker_roles: Vec<String>,
 }
 
@@ -84,18 +84,18 @@ pub(crate) struct HookGroup {
 pub(crate) struct GroupHost {
     pub(crate) name: String,
     pub(crate) address: Option<String>,
-    /// Whether it has proven its name, and may read the prefix. Only then can its report block a change.
+    /// Whether the host has authenticated under its name and may read the prefix. Only then can its report block a change.
     pub(crate) is_trusted: bool,
-    /// The reason why it takes no change now.
+    /// The reason why the host cannot load hook changes at present.
     pub(crate) fault: Option<String>,
-    /// The names of its local hooks, which win over those from keys.
+    /// The names of the host's local hooks, which override hooks from keys.
     pub(crate) local_hooks: Vec<String>,
-    /// The keys below the prefix whose hooks it runs.
+    /// The keys below the prefix whose hooks the host runs.
     pub(crate) hook_keys: Vec<String>,
 }
 
 impl HookPrefixes {
-    /// Returns it as a query string.
+    /// Encodes the API and the prefixes as a URL query string.
     pub(crate) fn encode(&self) -> String {
         form_urlencoded::Serializer::new(String::new())
             .append_pair("api", self.api.name())
@@ -114,11 +114,15 @@ impl HookPrefixes {
                 _ => return None,
             }
         }
-        (!query.prefixes.is_empty()).then_some(query)
+
+        if query.prefixes.is_empty() {
+            return None;
+        }
+        Some(query)
     }
 }
 
-/// Returns the name of the hook in a key.
+/// Returns the name of the hook stored at `key`: the last path segment, without a YAML extension.
 pub(crate) fn to_hook_name(key: &str) -> &str {
     let file = key.rsplit_once('/').map_or(key, |(_, file)| file);
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The name under which reports and outcomes list the loading of hooks from keys.
+/// The pseudo hook name under which reports and outcomes show the status of loading hooks from keys.
 pub(crate) const SOURCE_NAME: &str = "hooks-from";
 
 /// The state of a host's `hooks-from`, as the host reports it.
@@ -14,23 +14,23 @@ pub(crate) struct HookSource {
     pub(crate) api: Api,
     /// The prefixes, without a final slash.
     pub(crate) prefixes: Vec<String>,
-    /// The index up to which the hooks in the same report reflect the keys.
+    /// The store index up to which the host has loaded changes of the hook keys.
     pub(crate) index: u64,
-    /// The reason why the host takes no further change of the keys.
+    /// The reason why the host cannot load further changes of the hook keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fault: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) rejected: Vec<RejectedHook>,
 }
 
-/// A key whose present value a host does not run.
+/// A hook stored in a key, whose current version a host refuses to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RejectedHook {
     pub(crate) key: String,
-    /// The index or revision of its last write.
+    /// The index or revision of the key's last write.
     pub(crate) index: u64,
     pub(crate) kind: Rejection,
-    /// The details, without the key. For a shadowed hook, the path of the local one.
+    /// The reason for the rejection, without the key. For a shadowed hook, this is the path of the local hook.
     pub(crate) reason: String,
 }
 
@@ -43,7 +43,7 @@ pub(crate) enum Rejection {
     Duplicate,
     /// The host has a local hook of the same name.
     Shadowed,
-    /// Its author is not proven, or the cause is one of a later release.
+    /// The hook's author is not verified. Also the fallback for causes that a later release adds.
     #[serde(other)]
     Refused,
 }

@@ -7,5 +7,7 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The rate of the clock to which a restore raises the revision. Announcers recognize a restored key by that jump.
+/// The factor that converts the current time into the revision to which a restore advances the store.
+///
+/// Announcers use the resulting jump to recognize keys that came from a backup.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

@@ -10,7 +10,7 @@ pub(crate) const OWN_RENEWAL_PATH: &str = "/v2/self/renewal";
 /// The endpoint at which a daemon sends a list of renewals to a member.
 pub(crate) const RENEWALS_PATH: &str = "/v2/renewals";
 
-/// The number of renewals in one request, and so in one log entry.
+/// The maximum number of renewals in one request, and so in one log entry.
 pub(crate) const RENEWALS_MAX: usize = 128;
 
 /// The request to give an announced key its full TTL again.
@@ -29,11 +29,11 @@ pub(crate) struct Renewal {
 pub(crate) struct RenewalResults {
     /// The index that each key has now; none if the key was not renewed.
     pub(crate) indices: Vec<Option<u64>>,
-    /// The revision of the last change of any drain. It is current if a key was renewed.
+    /// The revision at which any drain last changed. It may be stale unless at least one key was renewed.
     pub(crate) drains: u64,
 }
 
-/// A daemon's response to a renewal that has succeeded. That to any other is `null`.
+/// A daemon's response to a successful renewal. A failed renewal gets JSON `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RenewalReceipt {

@@ -1,4 +1,4 @@
-//! The loop that makes the key follow the health of the service.
+//! The loop that writes the key while the service is healthy, and removes the key otherwise.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -21,20 +21,20 @@ use crate::agent::drain::{DrainWatch, HostState};
 use crate::client::{Client, v3};
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRAWN};
 
-/// The delay before a failed request is repeated, and the shortest time between two reactions to a removal.
+/// The delay before retrying a failed request, and the minimum interval between rewrites of a removed key.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The input of an announcer.
+/// The input of the announcer loop: the service's current health, or a request to stop.
 #[derive(Clone, PartialEq)]
 pub(super) enum AnnouncerInput {
     Running(Health),
     Stopping,
 }
 
-/// A function that fetches the list of members, or says why none responds.
+/// A function that fetches the cluster's member list, or returns why no member responds.
 pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), String>>;
 
-/// The parts of an announcer that its loop works with.
+/// The shared components that the announcer loop uses.
 #[derive(Clone, Copy)]
 pub(super) struct AnnouncerParts<'a> {
     pub(super) client: &'a Arc<Client>,
@@ -45,10 +45,10 @@ pub(super) struct AnnouncerParts<'a> {
     pub(super) status: &'a AnnouncerStatus<'a>,
 }
 
-/// The state that the key is to follow.
+/// The desired state of the announced key.
 #[derive(Clone, Copy, PartialEq)]
 enum Goal<'a> {
-    /// The health of the service is not known yet, so the key of a predecessor stays as it is.
+    /// The health of the service is not known yet, so any key from a previous announcer is left untouched.
     Starting,
     Announced,
     Failing(&'a Reason),
@@ -85,15 +85,15 @@ impl<'a> Goal<'a> {
     }
 }
 
-/// The writer of the key.
+/// The task that writes, renews and removes the announced key.
 pub(super) struct Announcer<'a, 'c, K> {
     parts: AnnouncerParts<'a>,
     connect: Connect<'c>,
-    /// None until a member has responded.
+    /// The v2 or v3 handle for the key, or `None` until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
     sharing: SharedRenewal,
-    /// The position of the last successful update.
+    /// The store's position at the last successful update, used to detect a restore from backup.
     sighting: Sighting,
     /// The watch for the removal of the announced key.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
@@ -121,7 +121,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         }
     }
 
-    /// Makes the key follow the health of the service, until it has been removed for a stop.
+    /// Keeps the key in sync with the service's health. Returns once a stop is requested and the key is withdrawn.
     pub(super) async fn follow(
         mut self,
         mut inputs: watch::Receiver<AnnouncerInput>,
@@ -158,8 +158,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                     if goal == Goal::Stopped {
                         return Ok(());
                     }
+
                     if let Some(keyspace) = &self.keyspace {
-                        // After a failure the known members stay in use.
+                        // Refresh the member list. Ignore a failure, because the known members remain usable.
                         let _ = timeout(SECOND.min(entry.ttl / 6), keyspace.client().sync_again())
                             .await;
                     }
@@ -195,7 +196,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         if let Some(removal) = &mut self.removal {
             let is_removed = removal.await;
             self.removal = None;
-            // The next watch needs the position of a read.
+
+            // Stop sharing renewals to force a read of the key, which gives the next watch its start index.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -206,7 +208,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         pending().await
     }
 
-    /// Reports a goal that is reached. `left` describes a key that stays although it is not wanted.
+    /// Reports that `goal` was reached. `left` explains why the key still exists after a withdrawal, if it does.
     fn report_goal(&mut self, goal: Goal<'_>, left: Option<String>) {
         let status = self.parts.status;
         let key = self.parts.entry.key;
@@ -248,7 +250,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     }
 
     fn report_outage(&mut self, why: &str) {
-        // The reason differs from member to member; one line for each outage is enough.
+        // Log only once per outage, because the error text differs from member to member.
         if !self.is_waiting {
             self.report(format!("waiting for the cluster: {why}"));
             self.parts.status.set_state(CUT_OFF, Level::Problem, why);
@@ -261,7 +263,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         self.parts.status.show(line);
     }
 
-    /// Announces or withdraws the key. Returns a description of it if it stays although it is not wanted.
+    /// Announces or withdraws the key. Returns an explanation if a withdrawal had to leave the key in place.
     async fn update(&mut self, is_wanted: bool) -> Result<Option<String>, AnnounceFailure> {
         let mut keyspace = match self.keyspace.take() {
             Some(keyspace) => keyspace,
@@ -272,11 +274,13 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 K::new(Arc::clone(self.parts.client), self.parts.entry)
             }
         };
+
         let result = if is_wanted {
             self.announce(&mut keyspace).await.map(|()| None)
         } else {
             self.withdraw(&mut keyspace).await
         };
+
         if result.is_ok() {
             self.sighting = keyspace.sighting();
         }
@@ -284,8 +288,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         result
     }
 
-    /// Reads the key. A restore brings back the write of a predecessor, which must not pass for that of a successor: the
-    /// service would stop while it is announced.
+    /// Reads the key, and treats a write that came back with a restored backup as orphaned.
+    ///
+    /// If that write were mistaken for a newer announcer's, the key would stay announced while the service stops.
     async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
         let found = keyspace.read().await?;
         let is_revived = keyspace.sighting().is_revived_since(&self.sighting);
@@ -313,10 +318,10 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // The store may have been replaced, and with it the position of the watch.
+            // Drop the watch, because its index is invalid if the store has been replaced.
             self.removal = None;
             self.check_drain(keyspace).await?;
-            // Read the leases again, because a turn may have begun during the requests above.
+            // Check the leases again, because a hook may have begun to withhold the service during the requests above.
             if self.parts.leases.find_hook(self.may_be_listed).is_some() {
                 return Err(AnnounceFailure::KeptOut);
             }
@@ -329,15 +334,18 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             self.claim.make();
             self.sharing.begin(client, keyspace.own_index());
         } else if keyspace.sighting().is_restored_since(&self.sighting) {
-            // The watch of the old cluster fails, and would be missing until the next renewal.
+            // Restart the watch now. The watch from before the restore fails, and would not be replaced until the next renewal.
             self.removal = None;
         }
+
         self.removal
             .get_or_insert_with(|| Box::pin(keyspace.removal()));
         Ok(())
     }
 
-    /// Fails if the host is drained. Its last known state counts only while the cluster serves the key and the check still fails.
+    /// Fails if the host is drained, or if its drain state is unknown.
+    ///
+    /// Falls back to the last known state only if the key is readable and a second drain check also fails.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;
@@ -345,6 +353,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             keyspace.read().await?;
             checked = self.parts.drain.check(limit).await;
         }
+
         match self.parts.drain.state() {
             HostState::Active => Ok(()),
             HostState::Drained(_) => Err(AnnounceFailure::KeptOut),
@@ -356,7 +365,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     /// Renews the key, or leaves it to another announcer. Returns false if it must be written.
     async fn keep(&mut self, keyspace: &mut K) -> Result<bool, AnnounceFailure> {
-        // The key may change between the read and the renewal.
+        // Try twice, because the key may change between the read and the renewal.
         for _ in 0..2 {
             let found = self.read(keyspace).await?;
             match self.claim.keep(found) {
@@ -385,7 +394,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         let left = self.claim.describe_left(self.parts.entry.key, found);
         if std::mem::take(&mut self.may_be_listed) {
             if matches!(found, Found::Shared(_)) {
-                // Balancers have nothing to follow if another announcer keeps the key.
+                // Do not wait for load balancers, because another announcer keeps the key and they see no change.
                 self.parts.settling.end();
             } else {
                 self.parts

@@ -15,7 +15,7 @@ use super::health::Reason;
 use super::output::LastLine;
 use crate::agent::inherit::use_own_api;
 
-/// The time to wait for the end of a failed check's output. A process that has left the group may keep it open.
+/// The time to wait for a failed check's pipes to close. A process that has left the process group may keep them open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A shell command that exits with 0 while the service is healthy.
@@ -53,14 +53,17 @@ impl Check<'_> {
             child.stdout.take().map(|pipe| read(pipe, io::sink())),
             child.stderr.take().map(|pipe| read(pipe, io::stderr())),
         ];
+
         let end = match timeout(self.timeout, child.wait()).await {
             Ok(Ok(status)) if status.success() => return Ok(()),
             Ok(Ok(status)) => status.to_string(),
             Ok(Err(error)) => format!("cannot wait for /bin/sh: {error}"),
             Err(_) => format!("timed out after the check-timeout of {:.1?}", self.timeout),
         };
+
         drop(group);
-        let (deadline, mut output) = (Instant::now() + OUTPUT_TIMEOUT, Vec::new());
+        let deadline = Instant::now() + OUTPUT_TIMEOUT;
+        let mut output = Vec::new();
         for mut line in lines.into_iter().flatten() {
             let _ = timeout_at(deadline, async { while line.changed().await.is_ok() {} }).await;
             output.extend(line.borrow().to_text());
@@ -69,7 +72,7 @@ impl Check<'_> {
     }
 }
 
-/// Copies a pipe in a task of its own, and returns its last line so far. The channel closes with the pipe.
+/// Spawns a task that copies `pipe` to `copy`. Returns a channel with the latest line, which closes when the pipe does.
 fn read(
     mut pipe: impl AsyncRead + Send + Unpin + 'static,
     mut copy: impl Write + Send + 'static,
@@ -79,7 +82,7 @@ fn read(
         let mut buffer = vec![0; 8192];
         while let Ok(length @ 1..) = pipe.read(&mut buffer).await {
             sender.send_modify(|line| line.push(&buffer[..length]));
-            // The check must not fail because stderr is closed.
+            // Ignore write errors, so that a closed stderr does not fail the check.
             let _ = copy.write_all(&buffer[..length]);
         }
     });

@@ -1,22 +1,24 @@
-//! The decision about the key, which two announcers share during an overlapping restart.
+//! Decides whether to write, renew or remove a key, which two announcers may share during an overlapping restart.
 //!
 //! The key belongs to the announcer that wrote it last. The other one neither renews nor removes it.
 
-/// A restore moves the index and the revision up to clocks, of which the slower one gains this much in a second. A successor
-/// that is followed by more writes than this before the next read loses its key, and writes it again at once.
+/// The minimum amount by which a restore is assumed to advance the store's index or revision.
+///
+/// A restore derives both counters from the clock, and this is one second's worth of the slower counter. If more writes
+/// than this follow another announcer's write, that write looks restored. Its announcer loses the key, and rewrites it at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state of the key in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Missing,
-    /// It has another value.
+    /// The key has a different value.
     Different,
-    /// It is this announcer's write.
+    /// This announcer wrote the key.
     Own,
     /// Another announcer wrote the same value, which expires in this many seconds.
     Shared(u64),
-    /// It has the same value, and no announcer would remove it: it has no TTL, or is from a backup.
+    /// The key has the expected value but no owner, because it has no TTL or was restored from a backup.
     Orphaned,
 }
 
@@ -25,7 +27,7 @@ pub(crate) enum Found {
 pub(super) struct Sighting {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
-    /// The index of the write that was [`Found::Shared`].
+    /// The index at which another announcer wrote the key, if the last read returned [`Found::Shared`].
     pub(super) shared_write: Option<u64>,
 }
 
@@ -34,9 +36,11 @@ impl Sighting {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether a restore has brought the shared write back. That of a successor was there before, or follows the restore.
+    /// Returns whether the other announcer's write came from a backup that was restored after `earlier`.
+    ///
+    /// A running announcer's write differs: it was either already seen in `earlier`, or made after the restore.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // The earlier index is no bound for the backup: it may be that of an empty cluster.
+        // Derive the bound from the current index, because `earlier.index` may come from an empty cluster.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
@@ -44,7 +48,7 @@ impl Sighting {
     }
 }
 
-/// A request that makes the key follow the service.
+/// An operation on the announced key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Write,
@@ -62,25 +66,32 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Returns whether the claim was made. The first write is due whatever the key's state, to take it from a predecessor.
+    /// Returns whether this announcer has written the key. If not, it must write, to take over from any previous announcer.
     pub(crate) fn is_made(&self) -> bool {
         self.is_made
     }
 
-    /// Records a write.
+    /// Records that this announcer has written the key.
     pub(crate) fn make(&mut self) {
-        (self.is_made, self.shared_ttl) = (true, 0);
+        self.is_made = true;
+        self.shared_ttl = 0;
     }
 
-    /// Returns the action that keeps the key.
+    /// Returns the action needed to keep the key announced, or `None` if another announcer is renewing it.
     pub(crate) fn keep(&mut self, found: Found) -> Option<Action> {
         match found {
             Found::Own => Some(Action::Renew),
             Found::Missing | Found::Different | Found::Orphaned => Some(Action::Write),
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
-                // Its owner renews it after a third of the TTL, unless it has crashed.
-                (ttl <= self.shared_ttl / 2).then_some(Action::Write)
+
+                // Take the key over once half of its TTL has passed, because a running owner renews it after a third.
+                let is_abandoned = ttl <= self.shared_ttl / 2;
+                if is_abandoned {
+                    Some(Action::Write)
+                } else {
+                    None
+                }
             }
         }
     }
@@ -88,17 +99,20 @@ impl Claim {
     /// Ends the claim, and returns the action that withdraws the key.
     pub(crate) fn give_up(&mut self, found: Found) -> Option<Action> {
         self.is_made = false;
-        matches!(found, Found::Own | Found::Orphaned).then_some(Action::Remove)
+        match found {
+            Found::Own | Found::Orphaned => Some(Action::Remove),
+            Found::Missing | Found::Different | Found::Shared(_) => None,
+        }
     }
 
-    /// Describes the key that stays after the claim has ended; none if it is gone.
+    /// Returns a message that explains why the key still exists after a withdrawal, or `None` if the key is gone.
     pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {
             Found::Missing | Found::Own | Found::Orphaned => None,
             Found::Different => Some(format!("left {key} as it is: it has another value")),
             Found::Shared(ttl) => {
-                // A countdown would add a line to the log at each read.
+                // Report the highest TTL seen, because a countdown would log a new line after each read.
                 self.shared_ttl = highest.max(ttl);
                 Some(format!(
                     "left {key} to another announcer; it expires within {} s unless that one renews it",

@@ -9,9 +9,9 @@ const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 /// The reason why a check failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reason {
-    /// The way it ended, such as its exit status.
+    /// A description of how the check ended, such as its exit status.
     pub(crate) end: String,
-    /// The last lines of its stdout and stderr.
+    /// The last line of the check's stdout, and the last line of its stderr.
     pub(crate) output: Vec<String>,
 }
 
@@ -31,22 +31,22 @@ pub(crate) enum Health {
     /// No check has failed, and too few have passed.
     Unknown,
     Passing,
-    /// The reason is that of the last failed check.
+    /// The service is unhealthy. Holds the reason why the last check failed.
     Failing(Reason),
 }
 
-/// The numbers of consecutive results that change the health.
+/// The numbers of consecutive check results needed to mark a service as failing or as passing.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Thresholds {
     pub(crate) failures: u64,
     pub(crate) successes: u64,
 }
 
-/// The times between the checks of a service that has been healthy.
+/// The intervals between health checks, once the service has been healthy for the first time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckIntervals {
     pub(crate) regular: Duration,
-    /// The time after a failed check of a withdrawn service.
+    /// The delay before the next check while the service is withdrawn and its last check has failed.
     pub(crate) withdrawn: Duration,
 }
 
@@ -74,7 +74,7 @@ impl Tracker {
         &self.health
     }
 
-    /// Records the result of a check. Returns a line for the log if it counts towards a threshold that is not reached.
+    /// Records the result of a check. Returns a log line such as "failure 1 of 3" while a threshold is not yet reached.
     pub(crate) fn record(&mut self, result: Result<(), Reason>) -> Option<String> {
         let Thresholds {
             failures,
@@ -82,6 +82,7 @@ impl Tracker {
         } = self.thresholds;
         let is_passing = self.health == Health::Passing;
         let streak = std::mem::take(&mut self.streak) + 1;
+
         match result {
             Ok(()) if !is_passing && streak < successes => {
                 self.streak = streak;
@@ -91,7 +92,10 @@ impl Tracker {
                 self.streak = streak;
                 return Some(format!("failure {streak} of {failures}: {reason}"));
             }
-            Ok(()) => (self.health, self.has_passed) = (Health::Passing, true),
+            Ok(()) => {
+                self.health = Health::Passing;
+                self.has_passed = true;
+            }
             Err(reason) => self.health = Health::Failing(reason),
         }
         None

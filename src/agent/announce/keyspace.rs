@@ -1,4 +1,4 @@
-//! The requests that an announcer needs of an API.
+//! The key operations that an announcer needs, abstracted over the v2 and v3 APIs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) key: &'a str,
     pub(crate) value: &'a str,
     pub(crate) ttl: Duration,
-    /// The time that balancers need to follow a change of the key.
+    /// The time that load balancers need to apply a change of the key.
     pub(crate) stop_delay: Duration,
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct Entry<'a> {
 pub(super) enum AnnounceFailure {
     /// A retry may succeed.
     Unavailable(String),
-    /// The error of either API.
+    /// The cluster rejected the request, and a retry will not help. v2 errors are converted to the v3 type.
     Refused(v3::Error),
     /// The key was not written, since the host is drained or a hook withholds the service.
     KeptOut,
@@ -39,7 +39,7 @@ impl Entry<'_> {
         (self.ttl / 6).clamp(SECOND, REQUEST_TIMEOUT)
     }
 
-    /// Awaits a request, and leaves a member that does not respond in time.
+    /// Awaits a request with a timeout. After a timeout, the client switches to the next member.
     pub(super) async fn limit<T>(
         &self,
         client: &Client,
@@ -62,25 +62,25 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Writes the key, and so becomes its owner.
     async fn write(&mut self) -> Result<(), AnnounceFailure>;
 
-    /// Renews the own write. Returns false if it is gone.
+    /// Renews the TTL of this announcer's write. Returns false if that write no longer exists.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Returns the index or revision of the key that was just written or renewed; none if its renewals cannot be shared.
+    /// Returns the key's index or revision after a write or renewal, or `None` if the daemon cannot batch its renewals.
     fn own_index(&self) -> Option<u64>;
 
-    /// Removes the key as it was last read. Returns false if it has changed since.
+    /// Removes the key if it is unchanged since the last read. Returns false if it has changed.
     async fn remove(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Forgets the own write, which is gone.
+    /// Discards this announcer's ownership of the key after a withdrawal, and revokes any lease.
     async fn release(&mut self);
 
-    /// Returns a future that ends when the key is removed after the last read or write, with false if the watch fails.
+    /// Watches the key from the last read or write on. The future yields true on removal, and false if the watch fails.
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
-    /// Returns the position of the last read or write.
+    /// Returns the store's position at the last read or write.
     fn sighting(&self) -> Sighting;
 
-    /// Returns the index or revision of the write or removal just made. After a read, it is at least that of the last change.
+    /// Returns the index or revision of the key's last write or removal. After a read, the result may be an upper bound.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

@@ -16,13 +16,13 @@ use crate::fleet::rollout::matches_service_name;
 /// The time between two reads of the leases, if inotify is not available.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// An observer of the leases that select one service.
+/// A watch on the lease files with which hooks withhold one service.
 pub(super) struct LeaseWatch<'a> {
-    /// None on a host without a daemon.
+    /// The directory of the lease files, or `None` on a host without a daemon.
     directory: Option<PathBuf>,
     entry: Entry<'a>,
     unit: Option<&'a str>,
-    /// None if the user has reached the limit on inotify instances.
+    /// The inotify descriptor, or `None` if the user has reached the limit on inotify instances.
     inotify: Option<Receiver>,
 }
 
@@ -45,7 +45,7 @@ impl<'a> LeaseWatch<'a> {
         self.find_lease(is_announced).map(|lease| lease.hook)
     }
 
-    /// Returns whether any hook of this host is in a turn.
+    /// Returns whether any hook on this host holds a lease, which means that it is taking its turn in a rollout.
     pub(super) fn has_turn(&self) -> bool {
         self.directory
             .as_deref()

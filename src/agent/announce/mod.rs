@@ -1,11 +1,15 @@
 //! A key that exists while this process runs and a health check passes.
 //!
-//! `check` runs the check, and `announcer` makes the key follow it, by the requests of `v2` or `v3`.
-//! `sharing` renews it together with the other keys of the host. `settling` waits for
-//! the followers of each change, and `status` reports all that. Hooks keep a service out with [`withhold`], which
-//! `lease_watch` observes, and `stop` asks systemd why the process ends. The rest is pure:
-//! [`settings`] names what users can set, `output` keeps the last line of a check, [`health`] turns the results of
-//! checks into the health of the service, and `claim` decides what to do about the key.
+//! - `check` runs the health check.
+//! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
+//! - `sharing` renews the key in one batch with the host's other keys.
+//! - `settling` waits until the followers (hooks that read the key) have applied each change.
+//! - `status` reports the announcer's state.
+//! - [`withhold`] lets hooks withdraw a service temporarily, and `lease_watch` observes their leases.
+//! - `stop` asks systemd why the process is being stopped.
+//!
+//! The other modules do no I/O: [`settings`] lists the options, `output` keeps the last line of a check, [`health`] turns
+//! check results into the service's health, and `claim` decides whether to write, renew or remove the key.
 
 mod announcer;
 mod check;
@@ -51,11 +55,11 @@ use crate::host::{stderr, systemd};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
-/// The time for removing the key at the end; after it the key is left to expire.
+/// The timeout for removing the key on shutdown. After the timeout, the key is left to expire.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The further time for which a stop during a turn waits for the cluster. Without the cluster, the service would restart
-/// while balancers still use it.
+/// The extra time to wait for an unreachable cluster when the announcer is stopped during a rollout turn. Giving up would
+/// restart the service while load balancers still use it.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A key and its health check.
@@ -66,14 +70,14 @@ pub(crate) struct Service<'a> {
     pub(crate) thresholds: Thresholds,
     /// The systemd unit of the service.
     pub(crate) unit: Option<&'a str>,
-    /// Whether other instances can replace this one; none if the cluster is to observe that.
+    /// Whether other instances can replace this instance. `None` lets the cluster infer it.
     pub(crate) redundant: Option<bool>,
     pub(crate) is_ephemeral: bool,
 }
 
 impl<'a> Service<'a> {
-    /// Announces the key until a signal arrives. Then removes the key, and waits until that has settled or a second signal
-    /// arrives.
+    /// Announces the key until a signal arrives. Then removes the key, and waits for load balancers to apply the removal.
+    /// A second signal ends that wait.
     pub(crate) async fn announce(
         self,
         client: &'a Arc<Client>,
@@ -136,6 +140,7 @@ impl<'a> Service<'a> {
                 }
             }
         };
+
         let controlling = async {
             tokio::select! {
                 _ = signals.next() => {}
@@ -150,10 +155,10 @@ impl<'a> Service<'a> {
 
             let limits = StopLimits::of(trigger, parts.leases.has_turn());
             follower_deadline.set(Instant::now() + limits.followers);
-            // This extends the timeout of a stop as well.
+            // Ask systemd for more time. Despite its name, `extend_start` also extends the stop timeout.
             systemd::extend_start(limits.followers + stop_delay + 2 * STOP_TIMEOUT);
 
-            // A request in flight is not cancelled: it could arrive after the removal.
+            // Ask the announcer to stop instead of cancelling it, because a cancelled write could arrive after the removal.
             input.send_replace(AnnouncerInput::Stopping);
             sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
             let _ = timeout(limits.outage, signals.next()).await;
@@ -217,18 +222,18 @@ impl<'a> Service<'a> {
     }
 }
 
-/// The bounds of the waits in a stop.
+/// The timeouts that apply while an announcer stops.
 #[derive(Default)]
 struct StopLimits {
     /// The time for removing the key, in addition to [`STOP_TIMEOUT`].
     outage: Duration,
-    /// The time from the signal until followers are no longer awaited.
+    /// The maximum wait for the hooks that read the key to apply its removal, measured from the stop signal.
     followers: Duration,
 }
 
 impl StopLimits {
     fn of(trigger: StopTrigger, is_in_turn: bool) -> Self {
-        // Waiting would save no request, and would delay `Restart=` of the service.
+        // Do not wait if the service has already exited: its requests fail anyway, and waiting would delay `Restart=`.
         if trigger == StopTrigger::ServiceEnded {
             return Self::default();
         }

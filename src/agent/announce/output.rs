@@ -5,22 +5,22 @@ use crate::yaml::report::escape_controls;
 /// The length at which a line is cut, in bytes.
 const LINE_BYTES_MAX: usize = 200;
 
-/// The last line of a stream that is not blank.
+/// The last non-blank line of a stream.
 #[derive(Debug, Default)]
 pub(crate) struct LastLine {
-    /// Its beginning, with one byte more than is shown if it is longer.
+    /// The start of the line. One byte beyond [`LINE_BYTES_MAX`] is kept, to detect truncation.
     bytes: Vec<u8>,
     has_ended: bool,
 }
 
 impl LastLine {
-    /// Takes the next part of the stream.
+    /// Processes the next chunk of the stream.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             if matches!(byte, b'\n' | b'\r') {
                 self.has_ended = true;
             } else if byte.is_ascii_whitespace() && (self.has_ended || self.bytes.is_empty()) {
-                // Indentation, or a blank line.
+                // Skip leading whitespace, so that a blank line does not replace the last line with text.
             } else if std::mem::take(&mut self.has_ended) {
                 self.bytes.clear();
                 self.bytes.push(byte);
@@ -35,8 +35,9 @@ impl LastLine {
         let (shown, rest) = self.bytes.split_at(self.bytes.len().min(LINE_BYTES_MAX));
         let text = escape_controls(String::from_utf8_lossy(shown).trim_end());
         match rest {
-            [] => (!text.is_empty()).then_some(text),
-            // The cut may be within a character.
+            [] if text.is_empty() => None,
+            [] => Some(text),
+            // Trim replacement characters, because the truncation may have split a UTF-8 sequence.
             _ => Some(format!("{}...", text.trim_end_matches('\u{fffd}'))),
         }
     }

@@ -1,19 +1,19 @@
-//! The settings of an announcement. Each is an argument, a variable and a key of `coreos.announce`.
+//! The settings of an announcer. Each can be given as an argument, an environment variable or a key of `coreos.announce`.
 
 use std::ops::RangeInclusive;
 
 use crate::user_file::strip_comment;
 
-/// The prefix of the variables.
+/// The prefix of the announcer's environment variables.
 const PREFIX: &str = "ETCD_ANNOUNCE_";
 
-/// The valid times, in seconds.
+/// The valid range of the TTL, the check interval and the check timeout, in seconds.
 pub(crate) const SECONDS: RangeInclusive<u64> = 1..=366 * 24 * 60 * 60;
 
 /// The valid stop delays, in seconds.
 pub(crate) const DELAYS: RangeInclusive<u64> = 0..=3600;
 
-/// The valid thresholds.
+/// The valid range of `check-failures` and `check-successes`.
 pub(crate) const CHECKS: RangeInclusive<u64> = 1..=1000;
 
 /// The type of a setting's value.
@@ -30,7 +30,7 @@ pub(crate) enum Kind {
     Checks,
 }
 
-/// All settings, by the names of their arguments, except `unit`, which `etcd-announce@.service` sets.
+/// The argument name and type of each setting. `unit` is omitted, because `etcd-announce@.service` sets it.
 pub(crate) const SETTINGS: [(&str, Kind); 12] = [
     ("key", Kind::Text),
     ("value", Kind::Text),
@@ -46,7 +46,7 @@ pub(crate) const SETTINGS: [(&str, Kind); 12] = [
     ("ephemeral", Kind::Boolean),
 ];
 
-/// Returns the variable of a setting.
+/// Returns the name of the environment variable for a setting.
 pub(crate) fn variable(name: &str) -> String {
     let name = name.replace('-', "_").to_ascii_uppercase();
     format!("{PREFIX}{name}")
@@ -56,16 +56,20 @@ pub(crate) fn variable(name: &str) -> String {
 /// `A=b # c` as `b # c`, and `A="b" # c` as `b# c`.
 pub(crate) fn warn_of_comment(name: &str, value: &str) -> Option<String> {
     let content = strip_comment(value);
-    // The shell ignores a comment that is set apart.
-    let is_apart = content != value && name != variable("check");
-    let has_comment = (is_apart || content.contains("# ")) && !value.contains('\n');
+    // Allow ` # comment` in the check command, because the shell that runs the command ignores it.
+    let has_spaced_comment = content != value && name != variable("check");
+    let has_comment = (has_spaced_comment || content.contains("# ")) && !value.contains('\n');
     has_comment.then(|| comment_warning(name))
 }
 
-/// Returns a warning if a line of a file of variables ends in a comment. A `#` within quotes is meant.
+/// Returns a warning if a line of an environment file ends in a comment. A quoted `#` is not a comment.
 pub(crate) fn warn_of_comment_in_line(line: &str) -> Option<String> {
     let (name, value) = line.trim().split_once('=')?;
-    let name = Some(name.trim()).filter(|name| name.starts_with(PREFIX))?;
+    let name = name.trim();
+    if !name.starts_with(PREFIX) {
+        return None;
+    }
+
     let text = value.trim_start();
     let Some(quote) = text.chars().next().filter(|c| matches!(c, '"' | '\'')) else {
         return warn_of_comment(name, value);

@@ -1,4 +1,6 @@
-//! The wait after a write or a removal of the key, until the stop delay has passed and the followers have applied the change.
+//! Waits after a write or removal of the key, until the stop delay has passed and the followers have applied the change.
+//!
+//! A follower is a hook that reads the key, typically to configure a load balancer.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -14,23 +16,23 @@ use crate::client::fleet::FleetError;
 use crate::fleet::report::{FollowerProgress, PendingFollower};
 use crate::host::stderr;
 
-/// The longest time for which a slow follower delays a return.
+/// The maximum wait for followers to apply an announcement of the key.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The longest time for which a slow follower delays a stop. Its reload may be queued behind that very stop.
+/// The maximum wait for followers during a stop. It prevents a deadlock if a follower's reload is queued behind the stop.
 pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The part of the stop delay that must follow the confirmation. A reload command may only signal the balancer, which then
-/// keeps its old backends for a moment.
+/// The minimum wait after the followers have confirmed a change, capped at the stop delay. A reload command may only signal
+/// the load balancer, which then keeps its old backends for a moment.
 const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
-/// The timeout of one request, which a member ends within a second.
+/// The timeout of one request for the followers' progress. A healthy member responds within a second.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay after a request that failed.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The kind of a change of the key.
+/// The direction of a key change: the service was announced or withdrawn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transition {
     Return,
@@ -45,13 +47,13 @@ struct UnsettledChange {
     made_at: Instant,
 }
 
-/// The progress of the last change of the key.
+/// A tracker of whether load balancers have applied the last change of the key.
 pub(super) struct Settling<'a> {
     client: &'a Client,
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The time of the change or, if that is later, of the last sign of a cluster outage.
+    /// The start of [`FOLLOWER_STOP_TIMEOUT`]. It is set when the key changes, and reset by each sign of a cluster outage.
     followable_since: Cell<Instant>,
     /// Whether the wait for the followers has ended, so that only the stop delay is left.
     is_confirmed: Cell<bool>,
@@ -76,7 +78,7 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Starts the wait for a change, in place of any earlier one.
+    /// Starts waiting for followers to apply the change at `index`. Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
         let made_at = Instant::now();
         self.followable_since.set(made_at);
@@ -99,13 +101,13 @@ impl<'a> Settling<'a> {
         self.change.borrow().is_some()
     }
 
-    /// Follows each change until it has settled. Never returns.
+    /// Waits for each change of the key to settle, and then updates the status. Never returns.
     pub(super) async fn run<T>(&self) -> T {
         let mut changes = self.change.subscribe();
         loop {
             let change = *changes.borrow_and_update();
             tokio::select! {
-                // Look for a newer change first, so that the end of an older one cannot settle it.
+                // Poll for a newer change first, so that completing an older change cannot mark the newer change as settled.
                 biased;
                 _ = changes.changed() => {}
                 () = self.settle(change) => self.end(),
@@ -113,7 +115,7 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Waits for the rest of the stop delay, and up to `limit` for the followers that work.
+    /// Waits for the rest of the stop delay, and up to `limit` for the followers that are not failing.
     pub(super) async fn wait_before_exit(&self, limit: Duration) {
         let Some(change) = *self.change.borrow() else {
             return;
@@ -178,7 +180,9 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Asks until a member responds. Returns none if that member cannot tell, so that only the stop delay applies.
+    /// Fetches the followers' progress, and retries until a member responds.
+    ///
+    /// Returns `None` if the request is unsupported or denied. Only the stop delay applies in that case.
     async fn fetch_progress(&self, index: u64) -> Option<FollowerProgress> {
         let Entry { api, key, .. } = self.entry;
         loop {
@@ -216,8 +220,10 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Selects the follower to report. A failing follower is reported only when nothing else is awaited, so that a drain, a
-/// reboot or a turn that may ignore the failure can continue at once.
+/// Returns the follower that the status should name as the reason for waiting.
+///
+/// A failing follower is returned only when nothing else is pending. A drain, reboot or rollout that is allowed to ignore
+/// the failure can therefore continue as soon as it sees that follower.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,
@@ -225,6 +231,7 @@ pub(crate) fn select_awaited(
     if has_delay_passed && progress.is_confirmed_or_failing() {
         return progress.pending.first();
     }
+
     progress
         .pending
         .iter()

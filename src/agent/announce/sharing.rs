@@ -1,7 +1,7 @@
-//! The renewal that an announcer shares with the others on its host.
+//! Shared renewals, in which the daemon renews the TTLs of its host's announced keys in one batch.
 //!
-//! It only prolongs a key that is exactly as this announcer left it. In any other case the announcer reads the key, and
-//! renews or writes it with requests of its own.
+//! A shared renewal only extends a key that is exactly as this announcer left it. Otherwise the announcer reads the key, and
+//! renews or writes it directly.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::fleet::renewal::{Renewal, RenewalReceipt};
 /// The number of renewals after which a server without shared renewals is asked again, since it may have been upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
-/// An announcer's part in the shared renewals.
+/// An announcer's state for renewing its key in the daemon's batch.
 #[derive(Default)]
 pub(super) struct SharedRenewal {
-    /// The index of the own write; none if the key must be read first.
+    /// The index of this announcer's last write, or `None` if the key must be read first.
     index: Option<u64>,
     /// The cluster that the index belongs to.
     cluster_id: Option<String>,
@@ -28,7 +28,7 @@ pub(super) struct SharedRenewal {
 }
 
 impl SharedRenewal {
-    /// Records the index of the key that this announcer has just written or renewed by itself.
+    /// Enables shared renewals after a direct write or renewal at `index`, if the local daemon is an endpoint.
     pub(super) fn begin(&mut self, client: &Client, index: Option<u64>) {
         if !client.local_daemon().endpoints().is_empty() {
             self.index = index;
@@ -36,17 +36,17 @@ impl SharedRenewal {
         }
     }
 
-    /// Makes the next renewal an ordinary one.
+    /// Makes the announcer send the next renewal directly, instead of in the daemon's batch.
     pub(super) fn end(&mut self) {
         self.index = None;
     }
 
-    /// Returns the time for the next renewal, if the daemon has named one since the last call.
+    /// Returns the time for the next renewal, if the daemon has scheduled it since the last call.
     pub(super) fn take_due(&mut self) -> Option<Instant> {
         self.due.take()
     }
 
-    /// Renews the key. Returns none if the announcer must do that by itself.
+    /// Renews the key in the daemon's batch. Returns `None` if the announcer must renew the key directly.
     pub(super) async fn renew(
         &mut self,
         client: &Client,
@@ -61,7 +61,7 @@ impl SharedRenewal {
         }
 
         match entry.limit(client, client.renew_shared(&renewal)).await? {
-            // After a restore, the index may be that of another write, and the watch must start again.
+            // Require the same cluster id: after a restore, the index may refer to another write and the watch must restart.
             Ok(RenewalResponse::Renewed(receipt)) if client.cluster_id() == self.cluster_id => {
                 let delay = Duration::from_millis(receipt.next_ms).min(entry.ttl / 3);
                 self.due = Some(Instant::now() + delay);
@@ -72,7 +72,7 @@ impl SharedRenewal {
                 self.renewals_to_skip = UNSUPPORTED_RENEWALS;
                 Ok(None)
             }
-            // The ordinary requests find the cause, and try the other members.
+            // Fall back to direct requests, which diagnose the failure and try the other members.
             Ok(RenewalResponse::Renewed(_) | RenewalResponse::Refused) | Err(_) => Ok(None),
         }
     }

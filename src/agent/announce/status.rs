@@ -13,7 +13,7 @@ use crate::host::systemd;
 pub(super) struct AnnouncerStatus<'a> {
     publisher: &'a Publisher,
     item: RefCell<Item>,
-    /// The status line, without the awaited follower.
+    /// The status line, without the "waiting for ..." suffix.
     line: RefCell<String>,
 }
 
@@ -48,7 +48,7 @@ impl<'a> AnnouncerStatus<'a> {
         });
     }
 
-    /// Sets the state of a service that a drain or a turn keeps out, whatever its health.
+    /// Sets the state of a service that is withdrawn by a drain or a hook. A failing check only appears in the details.
     pub(super) fn set_kept_out(&self, state: &str, health: &Health) {
         let failure = match health {
             Health::Failing(reason) => Some(reason.to_string()),
@@ -111,7 +111,7 @@ impl<'a> AnnouncerStatus<'a> {
     fn update(&self, change: impl FnOnce(&mut Item)) {
         change(&mut self.item.borrow_mut());
 
-        // A reboot waits for a settling announcer however long that takes, but not for one that is cut off.
+        // Do not report settling while the cluster is unreachable, because a reboot would wait for it indefinitely.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
         self.publisher.set(Items {

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::agent::unit::{UnitState, run_systemctl};
 use crate::fleet::report::StopCause;
 
-/// The longest time for which systemd can delay the removal of the key.
+/// The timeout for asking systemd why the announcer is stopping. The query delays the removal of the key.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The event behind the signal that ends an announcer.
@@ -21,7 +21,7 @@ pub(super) enum StopTrigger {
     Request,
     Restart,
     Shutdown,
-    /// The service has crashed or exited, or a unit that it is bound to has.
+    /// The service, or a unit that it is bound to, has crashed or exited.
     ServiceEnded,
     /// systemd did not send the signal, or does not respond.
     Unknown,
@@ -36,6 +36,7 @@ impl StopTrigger {
             let jobs = run_systemctl(&["list-jobs", "--no-legend", "--full"]).await?;
             classify(announcer, service, &jobs, UnitState::query).await
         };
+
         timeout(INQUIRY_TIMEOUT, inquiry)
             .await
             .ok()
@@ -67,7 +68,7 @@ async fn classify(
     let is_stopping = |unit: &str| matches!(find_job(jobs, unit), Some("stop" | "restart"));
     let trigger = match find_job(jobs, announcer)? {
         "stop" => StopTrigger::Request,
-        // A start replaces the job of a stop that is under way.
+        // Treat a start job as a restart, because it has replaced the stop job that was in progress.
         "restart" | "start" => StopTrigger::Restart,
         _ => return None,
     };
@@ -84,6 +85,7 @@ async fn classify(
         if name != announcer && !unit.is_active() {
             return Some(StopTrigger::ServiceEnded);
         }
+
         if is_stopping(&name) {
             unvisited.extend(
                 unit.depends_on

@@ -1,4 +1,4 @@
-//! An announced key of the v2 API. A write is known by its `createdIndex`, which renewals keep.
+//! An announced key in the v2 API. Each write is identified by its `createdIndex`, which renewals preserve.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ enum Written {
     Never,
     /// The write got no response, so any node with the same value counts as its result.
     Unconfirmed,
-    /// It has this `createdIndex`.
+    /// The write created the node with this `createdIndex`.
     At(u64),
 }
 
@@ -50,23 +50,27 @@ impl Key<'_> {
             Ok(response) => return Err(AnnounceFailure::Refused(response.to_error().into())),
             Err(error) => error.to_string(),
         };
+
         client.prefer_next();
         Err(AnnounceFailure::Unavailable(why))
     }
 
-    /// Returns the node of a successful response, and notes its indices.
-    fn note(&mut self, response: &Answer) -> Result<Node, AnnounceFailure> {
+    /// Returns the node of a successful response, and records its indices.
+    fn record_indices(&mut self, response: &Answer) -> Result<Node, AnnounceFailure> {
         let event = response.event();
         let node = event
             .map_err(|error| AnnounceFailure::Unavailable(error.to_string()))?
             .node;
+
         self.modified_index = Some(node.modified_index);
         self.changed_at = node.modified_index;
         self.index = node.modified_index.max(response.index.unwrap_or(0));
         Ok(node)
     }
 
-    /// Returns the `prevValue` that protects a key which another process has taken over. The API accepts no empty one.
+    /// Returns the `prevValue` condition, which protects a key that another process has taken over.
+    ///
+    /// Returns `None` for an empty value, because the API rejects an empty `prevValue`.
     fn condition(&self) -> Option<String> {
         (!self.entry.value.is_empty()).then(|| self.entry.value.to_owned())
     }
@@ -95,8 +99,9 @@ impl<'a> Keyspace<'a> for Key<'a> {
         let request = get.request(self.entry.key);
         let response = self.send(&request, &[NOT_FOUND, UNAUTHORIZED]).await?;
         self.shared_write = None;
+
         if response.status == UNAUTHORIZED {
-            // A user who may only write renews and removes whatever write has this value.
+            // Assume ownership, because a write-only user cannot check it. Renewals and removals then compare only the value.
             self.modified_index = None;
             return Ok(Found::Own);
         }
@@ -104,10 +109,12 @@ impl<'a> Keyspace<'a> for Key<'a> {
             self.changed_at = response.index.unwrap_or(self.index);
             return Ok(Found::Missing);
         }
-        let node = self.note(&response)?;
+
+        let node = self.record_indices(&response)?;
         if node.dir || node.value.unwrap_or_default() != self.entry.value {
             return Ok(Found::Different);
         }
+
         Ok(match (self.written, node.ttl) {
             (_, None) => Found::Orphaned,
             (Written::Unconfirmed, _) => Found::Own,
@@ -125,10 +132,14 @@ impl<'a> Keyspace<'a> for Key<'a> {
             value: Some(self.entry.value.to_owned().into()),
             ..Put::default()
         };
-        (self.written, self.can_refresh) = (Written::Unconfirmed, false);
+
+        self.written = Written::Unconfirmed;
+        self.can_refresh = false;
         let response = self.send(&set.request(self.entry.key), &[]).await?;
-        self.written = Written::At(self.note(&response)?.created_index);
-        (self.can_refresh, self.shared_write) = (response.is_oxetcd, None);
+
+        self.written = Written::At(self.record_indices(&response)?.created_index);
+        self.can_refresh = response.is_oxetcd;
+        self.shared_write = None;
         Ok(())
     }
 
@@ -136,6 +147,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         if !self.can_refresh {
             return self.write().await.map(|()| true);
         }
+
         let refresh = Put {
             ttl: Some(self.entry.ttl.as_secs()),
             refresh: true,
@@ -148,7 +160,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
         let response = self.send(&request, &CHANGED).await?;
 
         if response.is_success() && self.modified_index.is_some() {
-            self.note(&response)?;
+            self.record_indices(&response)?;
         }
         Ok(response.is_success())
     }

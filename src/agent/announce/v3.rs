@@ -1,4 +1,4 @@
-//! An announced key of the v3 API. A write is known by its lease, which no other key has.
+//! An announced key in the v3 API. Each write is identified by its lease, which no other key uses.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl Key<'_> {
     async fn call<C: Call>(&self, call: &C) -> Result<C::Response, AnnounceFailure> {
         let called = self.entry.limit(&self.client, self.client.call(call));
         called.await?.map_err(|error| {
-            if may_pass(&error) {
+            if is_transient(&error) {
                 AnnounceFailure::Unavailable(error.to_string())
             } else {
                 AnnounceFailure::Refused(error)
@@ -42,15 +42,15 @@ impl Key<'_> {
         })
     }
 
-    fn note(&mut self, header: Option<&ResponseHeader>) {
+    fn record_header(&mut self, header: Option<&ResponseHeader>) {
         self.revision = header.map_or(0, |header| header.revision);
         self.cluster_id = header.map(|header| header.cluster_id);
         self.shared_write = None;
     }
 }
 
-/// Returns whether an error may end by itself, as an outage, a full quota or the expiry of the lease does.
-fn may_pass(error: &Error) -> bool {
+/// Returns whether an error may go away without intervention, such as an outage, a full quota or an expired lease.
+fn is_transient(error: &Error) -> bool {
     error.fault() == Fault::Unavailable || error.code() == Some(Code::NotFound)
 }
 
@@ -74,13 +74,15 @@ impl<'a> Keyspace<'a> for Key<'a> {
             ..RangeRequest::default()
         };
         let mut response = self.call(&range).await?;
-        self.note(response.header.as_ref());
+        self.record_header(response.header.as_ref());
+
         let Some(found) = response.kvs.pop() else {
             return Ok(Found::Missing);
         };
         if found.value != self.entry.value {
             return Ok(Found::Different);
         }
+
         self.mod_revision = found.mod_revision;
         Ok(match found.lease {
             0 => Found::Orphaned,
@@ -90,7 +92,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
                 let left = self
                     .call(&LeaseTimeToLiveRequest { id, keys: false })
                     .await?;
-                // It is rounded down, and -1 for a lease that is gone.
+                // Add one, because the server rounds the TTL down and reports -1 for an expired lease.
                 Found::Shared(left.ttl.saturating_add(1).try_into().unwrap_or(0))
             }
         })
@@ -101,6 +103,7 @@ impl<'a> Keyspace<'a> for Key<'a> {
             let ttl = self.entry.ttl.as_secs().cast_signed();
             self.lease = Some(self.call(&LeaseGrantRequest { ttl, id: 0 }).await?.id);
         }
+
         let put = PutRequest {
             key: self.key.clone(),
             value: self.entry.value.to_owned().into(),
@@ -108,7 +111,8 @@ impl<'a> Keyspace<'a> for Key<'a> {
             ..PutRequest::default()
         };
         let response = self.call(&put).await?;
-        self.note(response.header.as_ref());
+
+        self.record_header(response.header.as_ref());
         self.mod_revision = self.revision;
         Ok(())
     }
@@ -145,13 +149,13 @@ impl<'a> Keyspace<'a> for Key<'a> {
         };
 
         let response = self.call(&txn).await?;
-        self.note(response.header.as_ref());
+        self.record_header(response.header.as_ref());
         Ok(response.succeeded)
     }
 
     async fn release(&mut self) {
         if let Some(id) = self.lease.take() {
-            // This also voids a put that is still under way. If it fails, the lease expires.
+            // Revoke the lease, which also voids any put in flight. Ignore a failure, because the lease expires anyway.
             let _ = self.call(&LeaseRevokeRequest { id }).await;
         }
     }

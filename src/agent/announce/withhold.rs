@@ -1,6 +1,6 @@
-//! The leases with which a hook keeps the services of its host from being announced during a turn.
+//! Leases with which a hook prevents its host's services from being announced during its turn in a rollout.
 //!
-//! A lease is a file, so it needs neither the cluster nor the daemon, and it binds an announcer that starts later. The hook
+//! A lease is a file, so it needs neither the cluster nor the daemon, and also applies to announcers that start later. The hook
 //! renews the lease, and announcers ignore one that has expired. Nobody locks these files.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
@@ -20,7 +20,8 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory for the packaged daemon. That of its socket belongs to the user etcd, and is removed when the daemon stops.
+/// The lease directory for the packaged daemon. The socket's directory is unsuitable, because the user etcd owns it and it
+/// is removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
@@ -34,15 +35,15 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 /// The services that a hook withholds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Selection {
-    /// The labels of the keys that must be withdrawn now.
+    /// The keys that must be withdrawn now, each qualified by its keyspace.
     pub(crate) keys: Vec<String>,
     /// The names of the services that may stay announced, but must not be announced anew.
     pub(crate) names: Vec<String>,
 }
 
-/// A hook's hold on its lease. Dropping it releases the services.
+/// A guard for a hook's lease. Dropping it allows the services to be announced again.
 pub(crate) struct Withholding {
-    /// The file that a task renews. It is none after the end, and on a host without a daemon.
+    /// The lease file, which a background task renews. `None` once the lease has ended, or on a host without a daemon.
     file: Arc<Mutex<Option<LeaseFile>>>,
 }
 
@@ -64,8 +65,9 @@ struct LeaseFile {
 }
 
 impl Withholding {
-    /// Withholds services, and replaces any earlier lease of this hook. Even an empty selection tells announcers that a turn
-    /// is running, in which their stop waits longer for the cluster.
+    /// Withholds the selected services, and replaces any earlier lease of this hook.
+    ///
+    /// Even an empty selection tells announcers that a rollout turn is running, so they wait longer for the cluster on stop.
     ///
     /// # Errors
     ///
@@ -96,7 +98,7 @@ impl Withholding {
         Ok(Self { file })
     }
 
-    /// Replaces the selection without a gap.
+    /// Atomically replaces the set of withheld services.
     ///
     /// # Errors
     ///
@@ -153,7 +155,7 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Lists the leases that are in force, by the names of their hooks.
+/// Lists the valid, unexpired leases, sorted by hook name.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();
@@ -172,7 +174,7 @@ impl Lease {
         Duration::from_secs(self.expires_at.saturating_sub(read_monotonic_seconds()))
     }
 
-    /// Reads a file, and returns none unless it is a lease that is in force.
+    /// Reads a lease file. Returns `None` if the file is invalid, untrusted or expired.
     fn read(path: &Path) -> Option<Self> {
         if path.extension()? != EXTENSION {
             return None;
@@ -262,14 +264,15 @@ fn is_protected_directory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && is_protected(&found))
 }
 
-/// Returns whether only root and the user of this process can write a file. Both could stop this process anyway.
+/// Returns whether only root and this process's user can write a file. Both are trusted, as they could kill this process.
 fn is_protected(file: &fs::Metadata) -> bool {
     let has_trusted_owner = file.uid() == 0 || file.uid() == geteuid().as_raw();
     has_trusted_owner && file.mode() & 0o022 == 0
 }
 
-/// Returns whether a file is older than the monotonic clock. The boot id cannot tell that, because in a container it differs
-/// between units with and without a sandbox.
+/// Returns whether a file was last modified before this boot.
+///
+/// This compares its age with the uptime, because in a container the boot id differs between sandboxed and other units.
 fn predates_boot(file: &fs::Metadata) -> bool {
     let age = file.modified().ok().and_then(|time| time.elapsed().ok());
     age.is_some_and(|age| age.as_secs() > read_monotonic_seconds())

@@ -1,10 +1,10 @@
-//! Time that includes a suspend of the host, during which a lock expires. `Instant` and tokio's timers leave it out.
+//! A clock that keeps running while the host is suspended, as a lock's TTL does. `Instant` and tokio's timers pause.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The longest delay until a resume is noticed.
+/// The longest single sleep, which bounds the time to notice that the host has resumed from suspend.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the time since the boot.

@@ -19,7 +19,7 @@ use super::{CODE_SIGNALLED, LockError, Signals, clock};
 use crate::agent::drain::DrainWatch;
 use crate::host::stderr;
 
-/// The interval for checking what no signal reports: the end of a grandchild, and `fg` in the shell.
+/// The polling interval for events that raise no signal: the exit of a grandchild, and `fg` in the shell.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that the rest of the group has for cleaning up after SIGINT or SIGQUIT has ended the command.
@@ -38,13 +38,13 @@ pub(super) struct Holder {
     guard: Option<Child>,
     /// The exit code of the command itself, once it has ended.
     code: Option<i32>,
-    /// Whether the group is stopped until it gets the foreground.
+    /// Whether the process group was stopped for using the terminal, and is waiting to become the foreground group.
     wants_terminal: bool,
     /// Whether a signal was passed on to the group.
     is_signalled: bool,
     /// Whether the command died of a SIGINT that this process did not send.
     is_interrupted: bool,
-    /// The time for terminating the processes that survive an interrupt: a shell's background jobs ignore it.
+    /// The time at which to terminate processes that survive an interrupt, such as a shell's background jobs.
     terminate_at: Option<Duration>,
 }
 
@@ -53,7 +53,7 @@ impl Holder {
     ///
     /// # Errors
     ///
-    /// The lock was lost or the host drained, and the group was terminated; the command cannot be started.
+    /// The command cannot be started, or was terminated because the lock was lost or the host was drained.
     pub(super) async fn run(
         words: &[OsString],
         node: &mut QueueNode<'_>,
@@ -62,10 +62,12 @@ impl Holder {
     ) -> Result<i32, LockError> {
         signals.add_job_control()?;
         let mut holder = Self::start(words, node.index)?;
+
         let (result, is_lost) = tokio::select! {
             result = holder.supervise_until_drained(signals, drain) => (result, false),
             lost = node.keep() => (Err(lost), true),
         };
+
         if is_lost {
             let grace = node.deadline.saturating_sub(clock::now()).min(KILL_AFTER);
             holder.terminate(grace, signals).await;
@@ -75,8 +77,9 @@ impl Holder {
     }
 
     fn start(words: &[OsString], index: u64) -> Result<Self, LockError> {
-        // Zombies count as members of the group, and a container may have no init that reaps orphans.
+        // Adopt orphans in order to reap them, because zombies keep the group alive and a container may have no init.
         let _ = set_child_subreaper(true);
+
         let mut words = words.iter();
         let name = words.next().cloned().unwrap_or_default();
         let child = Command::new(&name)
@@ -85,6 +88,7 @@ impl Holder {
             .process_group(0)
             .spawn()
             .map_err(|error| LockError::Start(name, error))?;
+
         let group = Pid::from_raw(child.id().cast_signed());
         Ok(Self {
             group,
@@ -109,6 +113,7 @@ impl Holder {
             code = self.supervise(signals) => return Ok(code),
             reason = drain.drained() => reason,
         };
+
         self.terminate(DRAIN_GRACE, signals).await;
         Err(LockError::Drained(reason))
     }
@@ -132,20 +137,20 @@ impl Holder {
             if let Ok(signal) = tokio::time::timeout(POLL_INTERVAL, signals.next()).await {
                 self.handle(signal);
             }
+
             self.reap();
             if let Some(code) = self.code
                 && killpg(self.group, None) == Err(Errno::ESRCH)
             {
                 return code;
             }
+
             if self.wants_terminal && self.terminal.as_ref().is_some_and(Terminal::lend) {
                 self.wants_terminal = false;
             }
-            if self
-                .terminate_at
-                .take_if(|time| *time <= clock::now())
-                .is_some()
-            {
+
+            if self.terminate_at.is_some_and(|time| time <= clock::now()) {
+                self.terminate_at = None;
                 self.send(SIGTERM);
             }
         }
@@ -153,7 +158,7 @@ impl Holder {
 
     fn handle(&mut self, signal: Signal) {
         if signal == SIGTSTP {
-            // A stopped process cannot renew the lock.
+            // Refuse to suspend, because a stopped process cannot renew the lock.
             stderr::line("etcdctl: cannot suspend a command that holds a lock");
             let _ = killpg(self.group, SIGCONT);
         } else if matches!(signal, SIGTTIN | SIGTTOU) {
@@ -198,9 +203,10 @@ impl Holder {
             let _ = guard.stdin.take().map(|mut pipe| pipe.write_all(b"\n"));
             let _ = guard.wait();
         }
+
         let had_terminal = self.terminal.is_some_and(|terminal| terminal.is_lent());
         if had_terminal && self.is_interrupted {
-            // Ctrl-C went to the command alone. A script that runs this process must be interrupted too.
+            // Forward the SIGINT to our process group, because Ctrl-C reached only the command and a calling script must stop too.
             let _ = killpg(getpgrp(), SIGINT);
         }
     }

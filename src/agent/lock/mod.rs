@@ -1,8 +1,8 @@
-//! A job under a lock.
+//! Runs a command while holding a cluster-wide lock.
 //!
-//! The processes that want a lock have a node each in the lock's directory, in order; the first one holds it. `queue`
-//! keeps this process's node, `holder` runs the command. `rival` and `tie` exclude a holder of the same name in the other
-//! keyspace, also for etcd's `lock`.
+//! Each contender creates an in-order node in the lock's directory, and the oldest node holds the lock. `queue` maintains
+//! this process's node, and `holder` runs the command. `rival` and `tie` make v2 and v3 locks of the same name mutually
+//! exclusive, including locks taken by etcd's `lock` command.
 
 mod clock;
 mod error;
@@ -33,13 +33,13 @@ pub(crate) use rival::{Rivals, end_of};
 pub(crate) use signals::Signals;
 pub(crate) use tie::{Contender, Turn};
 
-/// A shell adds this to the number of the signal that ended a command.
+/// The base of the exit code for a command killed by a signal. As in a shell, the signal number is added.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The time that a signal leaves for a pending request to join the queue.
+/// The time to wait, after a signal, for the pending creation of the queue node, so that the node can be removed.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
-/// The longest time for which a granted lock waits to learn whether this host is drained.
+/// The maximum time spent checking whether this host is drained after the lock is granted.
 const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A command and its lock.
@@ -62,12 +62,14 @@ impl Job<'_> {
             if let Some(code) = self.run_locked(signals).await? {
                 return Ok(code);
             }
+
             if let Some(reason) = self.drain.state().reason() {
                 let status = format!("not requesting {key}: {reason}");
                 stderr::line(format_args!("etcdctl: {status}"));
                 report(&status);
                 publish(self.publisher, key, DRAINED, Level::Ok);
             }
+
             tokio::select! {
                 signal = signals.next() => return Ok(CODE_SIGNALLED + signal as i32),
                 () = self.drain.resumed() => {}
@@ -75,20 +77,23 @@ impl Job<'_> {
         }
     }
 
-    /// Acquires the lock, runs the command and releases the lock. Returns the exit code; none if a drain came first.
+    /// Acquires the lock, runs the command and releases the lock.
+    ///
+    /// Returns the exit code, or `None` if the host was drained before the command started.
     async fn run_locked(&self, signals: &mut Signals) -> Result<Option<i32>, LockError> {
         let key = self.key;
         let mut creating = pin!(QueueNode::create(self.client, key, self.ttl));
         let mut node = tokio::select! {
             node = &mut creating => node?,
             signal = signals.next() => {
-                // An abandoned node would block the queue for its TTL.
+                // Wait for the node and remove it, because an abandoned node would block the queue until it expires.
                 if let Some(Ok(node)) = clock::timeout(CREATE_GRACE, creating).await {
                     node.release().await;
                 }
                 return Ok(Some(CODE_SIGNALLED + signal as i32));
             }
         };
+
         let granted = tokio::select! {
             biased;
             signal = signals.next() => Err(Ok(Some(CODE_SIGNALLED + signal as i32))),
@@ -106,20 +111,23 @@ impl Job<'_> {
             Ok(false) => Ok(None),
             Err(ended) => ended,
         };
+
         node.release().await;
         result
     }
 
-    /// Waits until the lock is granted, and returns whether the host is not drained then.
+    /// Waits until the lock is granted. Returns false if the host is drained by then.
     async fn wait_for_lock(&self, node: &mut QueueNode<'_>) -> Result<bool, LockError> {
         let ttl = Duration::from_secs(self.ttl);
         let mut deadline = None;
         let mut rivals = Rivals::new(self.client, Api::V2, self.key);
+
         loop {
             node.wait_for_lock().await?;
             node.wait_for_rivals(&mut rivals).await?;
+
             let deadline = *deadline.get_or_insert(clock::now() + DRAIN_CHECK_TIMEOUT);
-            // The cluster has just responded, so after a failure the last known state counts.
+            // If the drain check fails, rely on the last known state, because the cluster was reachable a moment ago.
             let checked = self.drain.check((ttl / 6).min(CHECK_TIMEOUT)).await;
             match (self.drain.state(), checked) {
                 (HostState::Drained(_), _) => return Ok(false),
@@ -137,16 +145,16 @@ impl Job<'_> {
     }
 }
 
-/// Returns whether systemd started this very process, and not a script around it.
+/// Returns whether systemd started this process directly, rather than through a wrapper script.
 pub(crate) fn is_service() -> bool {
     match env::var("SYSTEMD_EXEC_PID") {
         Ok(pid) => pid == std::process::id().to_string(),
-        // Older versions of systemd do not set it.
+        // Fall back to `NOTIFY_SOCKET`, because older versions of systemd do not set `SYSTEMD_EXEC_PID`.
         Err(_) => env::var_os("NOTIFY_SOCKET").is_some(),
     }
 }
 
-/// Sets the status of the unit. A waiting unit is ready too, or it would hold up the boot.
+/// Sets the systemd unit's status text. Also reports readiness, so that waiting for the lock does not block the boot.
 pub(crate) fn report(status: &str) {
     if is_service() {
         systemd::ready(status);

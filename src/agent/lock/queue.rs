@@ -16,22 +16,22 @@ use crate::host::stderr;
 /// The time for a command to end after SIGTERM when its lock is lost; then it gets SIGKILL.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 
-/// The delay before a request is repeated that failed.
+/// The delay before retrying a failed request.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The delay after a watch that failed.
 const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The timeout for creating a node, across the loss of a leader.
+/// The total timeout for creating a node. It is long enough to outlast a leader election.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout of one attempt: longer than a member waits for a leader.
+/// The timeout of one attempt to create a node. It exceeds the time for which a member waits for a leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout of the release; after it the lock is left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The error codes for a key that does not exist, and for one with another value.
+/// The error codes that mean our node is gone: the key is missing, or has a different value.
 const GONE: [u64; 2] = [NOT_FOUND, COMPARE_FAILED];
 
 /// A node in the queue of a lock, which is renewed until it is released.
@@ -39,26 +39,26 @@ pub(super) struct QueueNode<'c> {
     client: &'c Client,
     directory: String,
     key: String,
-    /// The value, which no other node has.
+    /// The node's value, which is unique to this process.
     value: String,
     /// A new value whose write is not confirmed yet.
     unconfirmed: Option<String>,
-    /// Whether it can be renewed without its value, which an alarm does not stop.
-    refreshes: bool,
+    /// Whether the server supports TTL-only refreshes, which succeed even while an alarm blocks writes.
+    can_refresh: bool,
     ttl: Duration,
-    /// The index of its creation, which orders the queue.
+    /// The node's `createdIndex`, which determines its position in the queue.
     pub(super) index: u64,
-    /// The earliest time at which it may expire, since the boot.
+    /// The earliest time at which the node may expire, measured since boot.
     pub(super) deadline: Duration,
     renew_at: Duration,
 }
 
 impl<'c> QueueNode<'c> {
-    /// Create a node at the end of the queue.
+    /// Creates a node at the end of the queue.
     ///
     /// # Errors
     ///
-    /// The cluster refuses it, or no answer came within 30 s.
+    /// The cluster refuses the write, or does not respond within 30 s.
     pub(super) async fn create(
         client: &'c Client,
         directory: &str,
@@ -72,17 +72,20 @@ impl<'c> QueueNode<'c> {
             ttl: Some(ttl),
             ..Put::default()
         };
-        // With one idempotency key for all attempts there is one node, however many responses are lost.
+
+        // Use one idempotency key for all attempts, so that a retry after a lost response creates no second node.
         let mut request = put.request_in_order(directory);
         request.idempotency_key = Some(token);
+
         let started = now();
-        let (node, refreshes) = loop {
+        let (node, can_refresh) = loop {
             let limit = if client.repeats_writes() {
                 ATTEMPT_TIMEOUT
             } else {
                 CREATE_TIMEOUT
             };
             let sent = timeout(limit, client.send(&request)).await;
+
             let may_retry = (now() - started) < CREATE_TIMEOUT;
             match sent {
                 Some(Ok(response))
@@ -96,9 +99,11 @@ impl<'c> QueueNode<'c> {
                     return Err(LockError::NoResponse(directory.to_owned(), seconds));
                 }
             }
+
             client.prefer_next();
             sleep(RETRY_AFTER).await;
         };
+
         let ttl = Duration::from_secs(ttl);
         Ok(Self {
             client,
@@ -106,7 +111,7 @@ impl<'c> QueueNode<'c> {
             key: node.key,
             value,
             unconfirmed: None,
-            refreshes,
+            can_refresh,
             ttl,
             index: node.created_index,
             deadline: started + ttl,
@@ -114,7 +119,7 @@ impl<'c> QueueNode<'c> {
         })
     }
 
-    /// Wait until this node is the first one, and renew it meanwhile.
+    /// Waits until this node is at the head of the queue, and renews it meanwhile.
     ///
     /// # Errors
     ///
@@ -126,12 +131,14 @@ impl<'c> QueueNode<'c> {
             ..Get::default()
         };
         let list = get.request(&self.directory);
+
         loop {
             if now() >= self.renew_at {
-                // Its creation may have waited for a leader, for longer than the TTL: then the deadline is too early.
+                // Extend the deadline, because it is too early if creating the node had to wait a long time for a leader.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
+
             let response = match timeout(self.ttl / 3, self.client.send(&list)).await {
                 Some(Ok(response)) if !response.is_unavailable() => response,
                 _ => {
@@ -140,23 +147,27 @@ impl<'c> QueueNode<'c> {
                     continue;
                 }
             };
+
             let nodes = response.event()?.node.nodes;
             if !nodes.iter().any(|node| node.key == self.key) {
                 return Err(LockError::Removed(self.directory.clone()));
             }
+
             let Some(before) = find_before(&nodes, self.index) else {
-                // A holder must start with most of its TTL left.
+                // Renew first, so that the command starts with most of the TTL left.
                 self.renew().await?;
                 if now() < self.deadline - self.ttl / 2 {
                     return Ok(());
                 }
-                // This process was stopped or suspended meanwhile.
+                // Check the queue again, because this process was stopped or suspended and the node may have expired.
                 continue;
             };
+
             let first = queued(&nodes).min_by_key(|node| node.created_index);
             let host = first.and_then(|node| node.value.as_deref()?.split_once(" on "));
             let host = host.map_or("another process", |(_, host)| host);
             super::report(&format!("waiting for {}, held by {host}", self.directory));
+
             let since = response.index.map(|index| index.saturating_add(1));
             tokio::select! {
                 () = wait_for_removal(self.client, &before.key, since) => {}
@@ -165,17 +176,17 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Waits until the v3 keyspace has no holder, and renews the node meanwhile.
+    /// Waits until nobody holds the lock of the same name in the v3 keyspace, and renews the node meanwhile.
     ///
     /// # Errors
     ///
     /// The node was removed, or cannot be renewed.
     pub(super) async fn wait_for_rivals(&mut self, rivals: &mut Rivals) -> Result<(), LockError> {
         loop {
-            let own = Contender::new(self.index, self.value.as_bytes());
+            let contender = Contender::new(self.index, self.value.as_bytes());
             let deciding = async {
                 loop {
-                    match rivals.check(&own).await {
+                    match rivals.check(&contender).await {
                         Turn::Wait => {}
                         Turn::Run => return None,
                         Turn::Yield(note) => return Some(note),
@@ -189,12 +200,13 @@ impl<'c> QueueNode<'c> {
             let Some(note) = note else {
                 return Ok(());
             };
+
             self.unconfirmed = Some(format!("{note} {}", self.value));
             self.renew().await?;
         }
     }
 
-    /// Renew the node until that is no longer possible. Returns the reason, early enough to terminate a command before
+    /// Renews the node until that is no longer possible. Returns the reason, early enough to terminate a command before
     /// another process is granted the lock.
     pub(super) async fn keep(&mut self) -> LockError {
         let client = self.client;
@@ -210,8 +222,8 @@ impl<'c> QueueNode<'c> {
     }
 
     fn to_renewal(&self) -> Request {
-        let same = (!self.refreshes).then(|| self.value.clone());
-        let value = self.unconfirmed.clone().or(same);
+        let unchanged_value = (!self.can_refresh).then(|| self.value.clone());
+        let value = self.unconfirmed.clone().or(unchanged_value);
         let put = Put {
             refresh: value.is_none(),
             value: value.map(Into::into),
@@ -228,21 +240,24 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Renews the node, with its new value if it has one, and tries again until shortly before it may expire.
+    /// Renews the node, and writes any unconfirmed value. Retries until shortly before the node may expire.
     async fn renew(&mut self) -> Result<(), LockError> {
-        // Time for the command to end.
-        let last = self.deadline - (self.ttl / 4).min(KILL_AFTER);
+        // Give up before the node expires, to leave time for terminating the command.
+        let give_up_at = self.deadline - (self.ttl / 4).min(KILL_AFTER);
         let mut failure = None;
-        while now() < last {
+
+        while now() < give_up_at {
             let started = now();
-            let limit = (self.ttl / 6).min(last.saturating_sub(started));
+            let limit = (self.ttl / 6).min(give_up_at.saturating_sub(started));
+
             let sent = timeout(limit, self.client.send(&self.to_renewal())).await;
+
             match sent.map(|sent| sent.and_then(|response| response.event())) {
                 Some(Ok(_)) => {
                     self.confirm_value();
                     self.deadline = started + self.ttl;
                     self.renew_at = started + self.ttl / 3;
-                    // After a failure the known members stay in use.
+                    // Refresh the member list. Ignore a failure, because the known members remain usable.
                     let _ = timeout(self.ttl / 6, self.client.sync_again()).await;
                     return Ok(());
                 }
@@ -250,10 +265,10 @@ impl<'c> QueueNode<'c> {
                     if self.unconfirmed.is_none() {
                         return Err(LockError::Removed(self.directory.clone()));
                     }
-                    // An earlier attempt may have written it.
+                    // Retry against the new value, because an earlier attempt may already have written it.
                     self.confirm_value();
                 }
-                // A refusal says more than a member that is down.
+                // Keep a refusal in preference to later connection errors, because it is more informative.
                 Some(Err(error))
                     if is_refusal(&error) || !failure.as_ref().is_some_and(is_refusal) =>
                 {
@@ -261,16 +276,18 @@ impl<'c> QueueNode<'c> {
                 }
                 Some(Err(_)) | None => {}
             }
+
             self.client.prefer_next();
             sleep(RETRY_AFTER.min(self.ttl / 10)).await;
         }
+
         Err(LockError::NotRenewed(
             self.directory.clone(),
             failure.map(Box::new),
         ))
     }
 
-    /// Remove the node, so that the next one is granted the lock at once.
+    /// Removes the node, so that the next contender is granted the lock at once.
     pub(super) async fn release(self) {
         let remove = async |value: &String| {
             let delete = Delete {
@@ -291,6 +308,7 @@ impl<'c> QueueNode<'c> {
                 }
             }
         };
+
         let removing = async {
             let is_removed = remove(&self.value).await;
             match &self.unconfirmed {
@@ -298,11 +316,14 @@ impl<'c> QueueNode<'c> {
                 None => is_removed,
             }
         };
-        let (started, mut removing) = (now(), pin!(removing));
+
+        let started = now();
+        let mut removing = pin!(removing);
         let mut removed = timeout(RELEASE_TIMEOUT, &mut removing).await;
         while removed.is_none() && self.client.is_awaiting_proxy(now() - started) {
             removed = timeout(RELEASE_TIMEOUT, &mut removing).await;
         }
+
         if removed != Some(true) {
             let left = self.deadline.saturating_sub(now());
             stderr::line(format_args!(
@@ -319,17 +340,17 @@ fn is_refusal(error: &Error) -> bool {
     error.fault() == Fault::Refused
 }
 
-/// Returns the last node before the one with this index; `None` if that is the first.
+/// Returns the node directly ahead of the node created at `index`, or `None` if no node is ahead.
 fn find_before(nodes: &[Node], index: u64) -> Option<&Node> {
     queued(nodes)
         .filter(|node| node.created_index < index)
         .max_by_key(|node| node.created_index)
 }
 
-/// Wait until a key may be gone; the caller checks it.
+/// Waits until `key` may have been removed. Spurious wakeups are possible, so the caller must check.
 async fn wait_for_removal(client: &Client, key: &str, mut since: Option<u64>) {
     while let Ok((_, event)) = client.watch(key, false, since).await {
-        // A renewal is a change too.
+        // Return only for a removal, because renewals also trigger the watch.
         if event.node.key != key || event.node.value.is_none() {
             return;
         }

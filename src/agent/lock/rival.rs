@@ -1,4 +1,4 @@
-//! Reading the lock of the same name in the other keyspace.
+//! Reads the v3 queue of a v2 lock, or the v2 queue of a v3 lock, so that locks of the same name exclude each other.
 
 use std::env;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request
 use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 
-/// The delays between reads. Only the first contender of a queue reads, and only while both keyspaces are in use.
+/// The backoff for polling the other keyspace. Only the head of a queue polls, and only while both keyspaces are in use.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The timeout for reading the queues: longer than a member waits for a leader.
@@ -35,10 +35,10 @@ enum Unread {
     /// No endpoint has responded in HTTP/1, as in an outage, or at a port for gRPC alone.
     #[error("{0}")]
     Disconnected(String),
-    /// It may have a holder that this client cannot see.
+    /// This client cannot access the keyspace, so the lock may have a holder there.
     #[error("{0}")]
     Hidden(String),
-    /// The name as it was given is hidden, and its readable forms have no holder.
+    /// Access to the lock's exact name is denied, and the readable spellings of the name have no holder.
     #[error("{0}")]
     PartlyHidden(String),
 }
@@ -46,7 +46,7 @@ enum Unread {
 /// The contenders for a lock in the other keyspace.
 pub(crate) struct Rivals {
     client: Arc<Client>,
-    /// The fallback for a keyspace that the endpoints hide; none once it was tried.
+    /// The local daemon, tried once as a fallback if the endpoints hide the other keyspace. `None` after that attempt.
     daemon: Option<LocalDaemon>,
     /// The keyspace of the caller.
     api: Api,
@@ -73,13 +73,16 @@ impl Rivals {
         }
     }
 
-    /// Reads the rivals linearizably, and returns the next step of `own`; [`Turn::Wait`] after a delay. Between two calls, a v3
-    /// contender must have had a response from its endpoint.
-    pub(crate) async fn check(&mut self, own: &Contender) -> Turn {
+    /// Reads the rivals linearizably, and returns the next step for `contender`. Sleeps before returning [`Turn::Wait`].
+    ///
+    /// Between two calls, a v3 contender must have received a response from its endpoint.
+    pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
+
         let is_lasting = self.failures >= FAILURES_MAX;
-        let (name, other) = (&self.name, if self.api == Api::V2 { "v3" } else { "v2" });
+        let name = &self.name;
+        let other = if self.api == Api::V2 { "v3" } else { "v2" };
         let may_run_blind = match read {
             Err(Unread::PartlyHidden(_)) => true,
             _ if self.has_seen_any => false,
@@ -87,10 +90,11 @@ impl Rivals {
             Err(Unread::Disconnected(_)) => is_lasting && self.api == Api::V3,
             Ok(_) | Err(Unread::Unavailable(_)) => false,
         };
+
         match read {
             Ok(rivals) => {
                 self.has_seen_any |= !rivals.is_empty();
-                match own.decide(self.api, &rivals) {
+                match contender.decide(self.api, &rivals) {
                     Turn::Wait => {
                         self.show(format!("waiting for {name}, held in the {other} keyspace"))
                     }
@@ -113,6 +117,7 @@ impl Rivals {
                 }
             }
         }
+
         sleep(self.polling.next_delay()).await;
         Turn::Wait
     }
@@ -129,7 +134,7 @@ impl Rivals {
         }
     }
 
-    /// Reads at the endpoints, or else at the local socket: after a switch from etcd, only that has the v2 API.
+    /// Reads the rivals from the endpoints. Falls back to the local socket, which alone serves v2 after a migration from etcd.
     async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
         let read = self.read().await;
         if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
@@ -156,8 +161,8 @@ impl Rivals {
 
 impl From<Error> for Unread {
     fn from(error: Error) -> Self {
-        let is_late = |(_, cause): &(_, Cause)| matches!(cause, Cause::Timeout(_));
-        if matches!(&error, Error::NoMember(tried) if !tried.iter().any(is_late)) {
+        let is_timeout = |(_, cause): &(_, Cause)| matches!(cause, Cause::Timeout(_));
+        if matches!(&error, Error::NoMember(tried) if !tried.iter().any(is_timeout)) {
             Self::Disconnected(error.to_string())
         } else {
             Self::Unavailable(error.to_string())
@@ -178,17 +183,19 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // etcd 3 without the v2 API. A member of ours that hides it still sends the index.
+        // Report no rivals for etcd 3 without the v2 API. An oxetcd member that merely hides v2 would send an index.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
         Err(error) => return Err(Unread::Hidden(error.to_string())),
     };
+
     if nodes.is_empty() && !client.may_read_below(name).await? {
         return Err(Unread::Hidden(String::from(
             "this user may not read the keys below it",
         )));
     }
+
     let first = queued(&nodes).min_by_key(|node| node.created_index);
     let first = first.filter(|node| {
         node.ttl.is_some()
@@ -202,12 +209,16 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
 
 /// Returns the first contender of each v3 queue.
 async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> {
-    let (mut found, mut empty) = (Vec::new(), Vec::<String>::new());
-    let (mut denial, mut has_read_any) = (None, false);
+    let mut found = Vec::new();
+    let mut empty = Vec::<String>::new();
+    let mut denial = None;
+    let mut has_read_any = false;
+
     for (place, prefix) in list_prefixes(name).into_iter().enumerate() {
         if empty.iter().any(|wider| prefix.starts_with(wider)) {
             continue;
         }
+
         let request = end_of(&prefix.clone().into(), SortOrder::Ascend);
         let read = client.call(&request).await;
         has_read_any |= read.is_ok();
@@ -220,7 +231,7 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
                 ));
             }
             Ok(Some(_)) => {}
-            // A role seldom covers the other forms of the name.
+            // Ignore a denial for the alternative spellings of the name, because roles seldom cover them.
             Err(error) if error.is_permission_denied() && place > 0 => {}
             Err(error) if error.is_permission_denied() => {
                 denial = Some(format!(
@@ -230,7 +241,11 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
             Err(error) => return accept_absence(client, error).await.map(|()| found),
         }
     }
-    match denial.filter(|_| found.is_empty()) {
+
+    if !found.is_empty() {
+        return Ok(found);
+    }
+    match denial {
         Some(why) if has_read_any => Err(Unread::PartlyHidden(why)),
         Some(why) => Err(Unread::Hidden(why)),
         None => Ok(found),
@@ -241,14 +256,15 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
 async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread> {
     let has_keyspace = match error.fault() {
         Fault::Unavailable => return Err(Unread::Unavailable(error.to_string())),
-        // The gateway may be off, or a proxy may not pass it.
+        // Check the server's version, because v3 may exist while its HTTP gateway is disabled or blocked by a proxy.
         Fault::Unsupported => {
             let version = client.send(&Request::page("/version")).await?;
             version.is_oxetcd || is_etcd_3(&version.body)
         }
-        // That is the code below cluster version 3.
+        // Treat `FailedPrecondition` as "no v3 keyspace", because clusters below version 3 return that code.
         Fault::Refused => error.code() != Some(Code::FailedPrecondition),
     };
+
     if has_keyspace {
         return Err(Unread::Hidden(error.to_string()));
     }
@@ -257,7 +273,8 @@ async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread>
 
 /// Returns the prefixes of the v3 queues of a v2 name: as it was given, and with and without a slash at each end.
 fn list_prefixes(name: &str) -> Vec<String> {
-    let (mut prefixes, clean) = (vec![format!("{name}/")], clean_key(name));
+    let mut prefixes = vec![format!("{name}/")];
+    let clean = clean_key(name);
     for stem in [&clean[..], &clean[1..]] {
         for prefix in [format!("{stem}/"), format!("{stem}//")] {
             if !prefixes.contains(&prefix) {
@@ -275,7 +292,7 @@ fn is_contender(found: &KeyValue, prefix: &str) -> bool {
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
 }
 
-/// Returns whether this process is the job of that holder, which would wait for it for ever.
+/// Returns whether this process was started by `holder`, according to `variable`. Waiting for that holder would deadlock.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }

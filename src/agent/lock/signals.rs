@@ -9,7 +9,7 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::LockError;
 
-/// The signals that terminate by default, except SIGPIPE, which is ignored, and those for faults of this program.
+/// The signals that terminate a process by default, except the ignored SIGPIPE and fault signals such as SIGSEGV.
 const FATAL: [Signal; 16] = [
     SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGXCPU,
     SIGXFSZ, SIGIO, SIGPWR, SIGABRT, SIGTRAP, SIGSYS,
@@ -32,14 +32,14 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Handles SIGINT and SIGTERM from now on. The others stay as they were inherited, as SIGHUP under `nohup`.
+    /// Handles SIGINT and SIGTERM from now on. Other signals keep their inherited disposition, so `nohup` still works.
     pub(crate) fn interrupts() -> Result<Self, LockError> {
         let mut signals = Self::default();
         signals.add([SIGINT as i32, SIGTERM as i32])?;
         Ok(signals)
     }
 
-    /// Also handles the signals of job control.
+    /// Adds handlers for the job control signals.
     pub(super) fn add_job_control(&mut self) -> Result<(), LockError> {
         self.add([SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH, SIGCHLD].map(|signal| signal as i32))
     }
@@ -54,7 +54,7 @@ impl Signals {
                 (Ok(signal), Err(error)) => {
                     return Err(LockError::Signal(signal, error));
                 }
-                // Emulators reserve some real-time signals.
+                // Skip a real-time signal that cannot be handled, because emulators reserve some of them.
                 (Err(_), Err(_)) => {}
             }
         }

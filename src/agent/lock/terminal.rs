@@ -7,18 +7,19 @@ use std::os::unix::fs::FileTypeExt;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
-/// The terminal. Dropping it takes the foreground back.
+/// The controlling terminal. Dropping it makes this process's group the foreground group again.
 pub(super) struct Terminal {
     device: File,
     command: Pid,
 }
 
 impl Terminal {
-    /// Opens the terminal, if there is one. The command must have started, or it would inherit the signal mask.
+    /// Opens the controlling terminal, if any. Call this after spawning the command, which must not inherit the signal mask.
     pub(super) fn open(command: Pid) -> Option<Self> {
         let device = File::open("/dev/tty").ok()?;
-        // This lets a background process write messages and take the foreground back.
+        // Block SIGTTOU, so that this process can print messages and reclaim the terminal from the background.
         SigSet::from(Signal::SIGTTOU).thread_block().ok()?;
+
         let terminal = Self { device, command };
         if !may_be_shared() {
             terminal.lend();
@@ -28,9 +29,9 @@ impl Terminal {
 
     /// Gives the foreground to the command. Returns `false` while another job has it.
     pub(super) fn lend(&self) -> bool {
-        // The command may have been stopped for using the terminal before it had the foreground.
-        (self.is_lent() || self.pass(getpgrp(), self.command))
-            && killpg(self.command, Signal::SIGCONT).is_ok()
+        let is_foreground = self.is_lent() || self.pass(getpgrp(), self.command);
+        // Send SIGCONT, because the command may have been stopped for using the terminal from the background.
+        is_foreground && killpg(self.command, Signal::SIGCONT).is_ok()
     }
 
     /// Returns whether the command has the foreground.
@@ -38,7 +39,7 @@ impl Terminal {
         tcgetpgrp(&self.device) == Ok(self.command)
     }
 
-    /// Takes the foreground back, and continues the processes of this job that wait for it.
+    /// Moves this process's group back to the foreground, and resumes any of its processes that were stopped.
     pub(super) fn reclaim(&self) {
         if self.pass(self.command, getpgrp()) {
             let _ = killpg(getpgrp(), Signal::SIGCONT);
@@ -56,8 +57,9 @@ impl Drop for Terminal {
     }
 }
 
-/// Returns whether another process of this job may use the terminal: a pager behind a pipe, or a script that started this
-/// process with `&` and so with `/dev/null` as stdin. The command then gets the foreground on its first use of it.
+/// Returns whether another process of this shell job may use the terminal. If so, the command gets it only on demand.
+///
+/// Such a process is a pager behind a pipe, or a script that started this process with `&` (making stdin `/dev/null`).
 fn may_be_shared() -> bool {
     let kind = |path| std::fs::metadata(path).map(|metadata| metadata.file_type());
     kind("/dev/stdout").is_ok_and(|kind| kind.is_fifo())

@@ -1,23 +1,24 @@
-//! The decision between the first contenders of a lock's v2 and v3 queues.
+//! Breaks the tie between the heads of a lock's v2 and v3 queues.
 //!
-//! No transaction spans both keyspaces. So each reads the other queue after it has become first in its own, and of two at
-//! least one sees the other. It runs only if those that it sees have yielded to it, by a note in their values: a promise not
-//! to run while it exists. Other programs never yield, and are awaited.
+//! No transaction spans both keyspaces. Each contender therefore reads the other queue after reaching the head of its own,
+//! so at least one of two contenders sees the other. A contender runs only if every rival that it sees has yielded to it.
+//! A rival yields by writing `after=ID` into its value, which promises not to run while contender ID exists. Other programs
+//! never yield, so we wait for them.
 //!
-//! A v2 contender yields once, to those that it sees first; later v3 contenders yield to it. So no two yield to each other,
-//! and the keyspaces take turns.
+//! A v2 contender yields only once, to the first rivals that it sees. Later v3 contenders yield to it. Thus two contenders
+//! never yield to each other, and the keyspaces alternate.
 
 use crate::agent::hook::Api;
 
-/// The beginning of the note, which is the first word of a value.
+/// The prefix of the first word of a contender's value, which lists the ids of the rivals that it has yielded to.
 const NOTE: &str = "after=";
 
-/// The first contender of a queue.
+/// The process at the head of a lock's queue.
 #[derive(Clone, Debug)]
 pub(crate) struct Contender {
-    /// The index or the revision of its creation.
+    /// The index or revision at which the contender's key was created.
     id: u64,
-    /// The ids of those in the other keyspace that it has yielded to.
+    /// The ids of the rivals in the other keyspace that this contender has yielded to.
     after: Vec<u64>,
 }
 
@@ -26,7 +27,7 @@ pub(crate) struct Contender {
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// It puts this note at the beginning of its value, and waits.
+    /// The contender must prepend this `after=...` note to its value, and then wait.
     Yield(String),
 }
 
@@ -38,17 +39,21 @@ impl Contender {
             .next()
             .and_then(|word| word.strip_prefix(NOTE));
         let after = ids.unwrap_or_default().split(',').flat_map(str::parse);
+
         Self {
             id,
             after: after.collect(),
         }
     }
 
-    /// Decides for a contender in the keyspace `api`. The v3 keyspace has a queue for each form of a name.
+    /// Returns the next step for this contender, which is in the keyspace `api`.
+    ///
+    /// There can be several `rivals`, because v3 has a separate queue for each spelling of the lock's name.
     pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> Turn {
         if rivals.iter().all(|rival| rival.after.contains(&self.id)) {
             return Turn::Run;
         }
+
         let must_yield = |rival: &Self| match api {
             Api::V2 => self.after.is_empty(),
             Api::V3 => !rival.after.is_empty() && !self.after.contains(&rival.id),
@@ -56,6 +61,7 @@ impl Contender {
         if !rivals.iter().any(must_yield) {
             return Turn::Wait;
         }
+
         let ids = Vec::from_iter(rivals.iter().map(|rival| rival.id.to_string()));
         Turn::Yield(format!("{NOTE}{}", ids.join(",")))
     }

@@ -1,4 +1,4 @@
-//! The end of a reboot: after the boot, or after `etcdctl reboot` was killed.
+//! Finishes a reboot by ending the drain and releasing the lock, after the boot or after `etcdctl reboot` was killed.
 
 use std::time::{Duration, Instant};
 
@@ -15,15 +15,16 @@ use crate::agent::services::ServiceReturn;
 use crate::fleet::report::Item;
 use crate::fleet::rollout::Cause;
 
-/// The longest wait for the services after a reboot was called off.
+/// The maximum wait for the services to be announced again after a cancelled reboot.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Ends the drain and releases the lock of the pending reboot, as soon as that is safe.
 pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootError> {
     let mut progress = Progress::default();
     let boot = system::read_boot_id().await?;
+
     loop {
-        // The record is unlocked between the rounds, so that a host that does not recover can reboot again.
+        // Lock the record anew in each round, so that a host that does not recover can be rebooted again in between.
         let Some(record) = PendingFile::try_open()? else {
             progress.wait_for("etcdctl reboot").await;
             continue;
@@ -32,6 +33,7 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
             progress.show("no reboot is pending");
             return Ok(());
         };
+
         let result = if pending.boot == boot {
             let undone = limit(undo(session, &pending, &boot)).await;
             let reason = "this host to boot; if it is to stay up, run etcdctl reboot --release";
@@ -43,6 +45,7 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
             progress.show("released the reboot lock");
             return record.remove();
         }
+
         drop(record);
         match result {
             Ok(reason) => progress.wait_for(&reason.unwrap_or_default()).await,
@@ -51,22 +54,26 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
     }
 }
 
-/// Takes the steps after a boot. Returns the reason if the lock is still needed.
+/// Takes the next recovery step after a boot. Returns what it is waiting for, or `None` once the lock is released.
 async fn advance(
     session: &impl RebootSession,
     pending: &Pending,
 ) -> Result<Option<String>, RebootFailure> {
-    let (client, own) = (session.client(), identify(pending));
+    let client = session.client();
+    let this_host = identify(pending);
     let daemon = find_daemon(session, pending)?;
-    let (mut records, mut failure, mut services) = (None, None, Vec::new());
+
+    let mut records = None;
+    let mut failure = None;
+    let mut services = Vec::new();
     if let Some(daemon) = &daemon {
-        // This read also shows that a member has caught up.
+        // Fetch the records first, because this linearizable read also proves that a member has caught up.
         records = daemon.fetch_records().await?;
         failure = daemon.find_failure().await?;
         services = daemon.read_report().await?.items.services;
     }
 
-    // Do not expect a role back that has moved to another host, such as a database's primary.
+    // Do not wait for a service that another host has taken over, such as a database's primary.
     let mut expected = pending.services.clone();
     if let Some(records) = &records {
         expected.retain(|key| !contains_key(&records.taken_over, key));
@@ -86,7 +93,7 @@ async fn advance(
 
     let lock = Lock::read(client).await?;
     let facts = After {
-        is_held: lock.claim(&own).is_held(),
+        is_held: lock.claim(&this_host).is_held(),
         has_reboot_drain: has_drain(records.as_ref(), Cause::Reboot),
         has_operator_drain: has_drain(records.as_ref(), Cause::Operator),
         failure: failure.as_deref(),
@@ -103,19 +110,22 @@ async fn advance(
         }
         Recovery::WaitFor(reason) => Ok(Some(reason)),
         Recovery::Release => {
-            if let Some(key) = settling.filter(|_| facts.is_held) {
+            if facts.is_held
+                && let Some(key) = settling
+            {
                 return Ok(Some(describe_settling(key, &services)));
             }
+
             if let Some(daemon) = &daemon {
-                // The host may have gone down while it waited for room.
+                // Leave the reboot queue, because the host may have gone down while it was still queued.
                 daemon.leave_queue().await?;
             }
-            lock.release(client, &own).await.map(|()| None)
+            lock.release(client, &this_host).await.map(|()| None)
         }
     }
 }
 
-/// Describes what the return of a service waits for.
+/// Describes what a newly announced service still waits for: a hook that reads its key, or its stop delay.
 fn describe_settling(key: &str, services: &[Item]) -> String {
     let follower = services
         .iter()
@@ -131,7 +141,9 @@ fn describe_settling(key: &str, services: &[Item]) -> String {
     }
 }
 
-/// Gives the lock back, unless it is held for a host that may be going down or has yet to recover. Returns whether it did.
+/// Cancels a pending reboot and releases the lock.
+///
+/// Returns false and keeps the lock if the host may be shutting down, or has not recovered from an earlier reboot.
 pub(super) async fn undo(
     session: &impl RebootSession,
     pending: &Pending,
@@ -143,6 +155,7 @@ pub(super) async fn undo(
             return Ok(false);
         }
     }
+
     give_back(session, pending).await?;
     if let Some(daemon) = find_daemon(session, pending)? {
         daemon.leave_queue().await?;
@@ -158,9 +171,10 @@ pub(super) async fn give_back(
     if let Some(daemon) = find_daemon(session, pending)?
         && let Some(records) = daemon.fetch_records().await?
     {
-        // Also without a drain, so that a delayed request for one fails.
+        // End the drain even if there is none, so that a delayed drain request is rejected.
         daemon.end_drain().await?;
-        // The next host may go out as soon as the lock is free.
+
+        // Wait for the services to come back first, because the next host may go down as soon as the lock is free.
         let is_returning =
             has_drain(Some(&records), Cause::Reboot) && !has_drain(Some(&records), Cause::Operator);
         let start = Instant::now();
@@ -170,13 +184,15 @@ pub(super) async fn give_back(
                 .services
                 .iter()
                 .map(|key| ServiceReturn::of(key, &services));
-            if !progress.any(|one| matches!(one, ServiceReturn::Drained | ServiceReturn::Settling))
+            if !progress
+                .any(|state| matches!(state, ServiceReturn::Drained | ServiceReturn::Settling))
             {
                 break;
             }
             sleep(POLL_INTERVAL).await;
         }
     }
+
     let client = session.client();
     Lock::read(client)
         .await?

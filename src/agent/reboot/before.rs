@@ -23,18 +23,19 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, TurnNews, Verdict};
 
-/// The time for which a drained host waits for a failing follower, before it calls the attempt off. It doubles with each
-/// attempt, so that a follower that fails only without this host does not make the service flap quickly.
+/// The initial time for which a drained host waits for a failing follower hook before it cancels the reboot attempt.
+///
+/// The time doubles with each attempt, to limit flapping if the follower fails only while this host is drained.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
 /// The event that the next step waits for.
 enum RebootPause {
     Nothing,
-    /// The end of this restraint.
+    /// The end of the described restraint, which is a closed reboot window or an inhibitor.
     Restraint(String),
     Lock(Lock),
-    /// A change of this place in the queue.
+    /// A change of this host's position in the reboot queue.
     Room(TurnNews),
 }
 
@@ -46,21 +47,22 @@ struct Reboot<'a, S> {
     boot: String,
     own: Holder,
     daemon: Option<Daemon>,
-    /// None while another process has it.
+    /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
-    /// The content of the record.
+    /// The pending reboot as stored on disk, if there is one.
     pending: Option<Pending>,
     /// The time at which this process first saw the drain.
     drained_at: Option<Instant>,
-    /// The reason why it waits in the queue of turns and reboots, and since when.
+    /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
     /// The time for which this attempt waits for a failing follower.
     follower_grace: Duration,
     progress: Progress,
 }
 
-/// Takes the lock, drains this host and reboots it; after an error or a signal, undoes that.
-/// `sync` fetches the list of members first.
+/// Takes the lock, drains this host and reboots it. Undoes those steps after an error or a signal.
+///
+/// `sync` runs first, and fetches the member list.
 pub(crate) async fn reboot<E: From<RebootError>>(
     session: &impl RebootSession,
     sync: impl Future<Output = Result<(), E>>,
@@ -70,6 +72,7 @@ pub(crate) async fn reboot<E: From<RebootError>>(
 ) -> Result<(), E> {
     let mut reboot = Reboot::new(session, is_forced, window).await?;
     let mut signals = Signals::fatal().map_err(RebootError::SignalHandler)?;
+
     let preparing = async {
         sync.await?;
         reboot.prepare().await.map_err(E::from)
@@ -80,6 +83,7 @@ pub(crate) async fn reboot<E: From<RebootError>>(
         () = sleep(total_timeout.unwrap_or(Duration::MAX)) => Err(E::from(RebootError::TimedOut)),
         prepared = preparing => prepared,
     };
+
     let result = match prepared {
         Ok(()) => reboot.commit().await.map_err(E::from),
         Err(error) => Err(error),
@@ -120,12 +124,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         })
     }
 
-    /// Finds out what this host is. That needs a cluster that responds: until then, the daemon may be starting.
+    /// Determines this host's name and role. Requires a response from the cluster first, as the daemon may still be starting.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
+
         if let Some(daemon) = Daemon::find(self.session) {
             let report = daemon.read_report().await?;
-            // A standby may become a member at any time.
+            // Treat a standby like a member, because it may be promoted at any time.
             self.own.is_worker = report.role == Role::Worker;
             self.own.name = Some(report.name);
             self.daemon = Some(daemon);
@@ -138,13 +143,14 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         while let Err(failure) = limit(self.identify()).await {
             self.progress.recover(self.session, failure).await?;
         }
+
         loop {
             self.open_record().await?;
             match limit(self.advance()).await {
                 Ok(None) => return Ok(()),
                 Ok(Some(pause)) => self.pause(pause).await,
                 Err(failure) => {
-                    // Restart the limits of the drain, because announcers cannot withdraw during an outage either.
+                    // Restart the drain's timeouts, because announcers cannot withdraw their keys during an outage.
                     if let Some(drained_at) = &mut self.drained_at {
                         *drained_at = Instant::now();
                     }
@@ -173,8 +179,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         match pause {
             RebootPause::Nothing => {}
             RebootPause::Restraint(reason) => {
-                // This may take days, in which a command by hand and the end of the last reboot need the record.
-                (self.record, self.pending) = (None, None);
+                // Unlock the record, because this wait may take days. A manual reboot, or the cleanup of the previous
+                // reboot, may need the record meanwhile.
+                self.record = None;
+                self.pending = None;
                 restraint::wait_for_change(self.window, &reason).await;
             }
             RebootPause::Lock(lock) => {
@@ -188,7 +196,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         }
     }
 
-    /// Reads the facts and takes one step. Returns none once the host may go down.
+    /// Reads the state of the host and cluster, and takes one step. Returns `None` once the host may go down.
     async fn advance(&mut self) -> Result<Option<RebootPause>, RebootFailure> {
         let client = self.session.client();
         client.sync_again().await;
@@ -254,10 +262,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // The queue knows nothing of a pause by --max, or of locksmith's reboots.
+                // Leave the queue if the lock is blocked by `--max` or by locksmith, because the queue knows about neither.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
+
                 let holder = lock
                     .holders
                     .iter()
@@ -327,31 +336,36 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 "found no socket of an etcd on this host: it is not drained, and its services are not awaited",
             );
         }
-        // The lock of an earlier attempt was released, and its services are no longer awaited.
+
+        // Start a new record, because any earlier attempt has lost its lock and its services are no longer awaited.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
             system::arrange_finish().await?;
         }
+
         let taken = lock.take(self.session.client(), &self.own).await;
         if matches!(taken, Err(RebootFailure::Fatal(_))) {
-            // There is nothing to undo, and no right to do so.
+            // Remove the record: the lock was not taken, and a cleanup would be refused for the same reason.
             self.forget()?;
         }
         taken?;
+
         if self.queued.is_none() {
             self.progress.show("took the reboot lock");
         }
         Ok(())
     }
 
-    /// Drains this host if there is room, and otherwise gives the lock back. The record stays, so that the place in the
-    /// queue is given up also if this process is killed.
+    /// Drains this host if the cluster can spare it. Otherwise releases the lock, and stays in the cluster's queue.
+    ///
+    /// The record stays on disk, so that the queue entry is cleaned up even if this process is killed.
     async fn drain(&mut self, services: &[LocalService]) -> Result<RebootPause, RebootFailure> {
         self.note_services(services)?;
         let Some(daemon) = &self.daemon else {
             return Ok(RebootPause::Nothing);
         };
+
         let labels = Vec::from_iter(services.iter().map(|service| service.name.clone()));
         let is_overdue = matches!(&self.queued, Some((Obstacle::Precedence { .. }, since)) if since.elapsed() >= WATCH_TIMEOUT);
         let response = daemon.ask_for_room(&labels, is_overdue).await?;
@@ -365,18 +379,27 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             "waiting for room: {}",
             describe_wait(&obstacle, response.blocker.as_ref())
         );
-        self.queued.take_if(|(known, _)| *known != obstacle);
-        self.queued.get_or_insert((obstacle, Instant::now()));
-        if let Some(pending) = self.pending.as_ref().filter(|_| self.is_revocable()) {
+        let is_same_obstacle = self
+            .queued
+            .as_ref()
+            .is_some_and(|(known, _)| *known == obstacle);
+        if !is_same_obstacle {
+            self.queued = Some((obstacle, Instant::now()));
+        }
+
+        if self.is_revocable()
+            && let Some(pending) = &self.pending
+        {
             give_back(self.session, pending).await?;
         }
+
         self.progress.show(&status);
         Ok(RebootPause::Room(response.news.unwrap_or_default()))
     }
 
-    /// Gives up the place in the queue, so that no room is kept for a reboot that cannot begin.
+    /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // A drain shows that a request was accepted, although its response was lost.
+        // Do not leave if the host is drained, because the request was then accepted and only its response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -384,12 +407,14 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Returns whether etcd has started during the wait. Once the lock may be taken, the identity must stay.
+    /// Returns whether the local daemon has started during the wait.
+    ///
+    /// Returns false once this attempt may hold the lock, because the holder's identity must not change.
     fn has_new_daemon(&self) -> bool {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
 
-    /// Adds to the services that must come back.
+    /// Records `services` among those that must be announced again after the reboot.
     fn note_services(&mut self, services: &[LocalService]) -> Result<(), RebootError> {
         self.save(|pending| {
             pending
@@ -400,7 +425,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         })
     }
 
-    /// Changes the record, or creates it.
+    /// Applies `change` to the pending reboot, creating it if necessary, and writes it to disk.
     fn save(&mut self, change: impl FnOnce(&mut Pending)) -> Result<(), RebootError> {
         let new = || {
             Pending::new(
@@ -425,10 +450,17 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     async fn commit(&mut self) -> Result<(), RebootError> {
         system::arrange_finish().await?;
-        let (earlier, boot) = (self.pending.clone(), self.boot.clone());
-        self.save(|pending| (pending.boot, pending.is_committed) = (boot, true))?;
+
+        let earlier = self.pending.clone();
+        let boot = self.boot.clone();
+        self.save(|pending| {
+            pending.boot = boot;
+            pending.is_committed = true;
+        })?;
+
         self.progress.show("rebooting");
         let result = system::reboot().await;
+
         if result.is_err() {
             self.pending = earlier;
             self.save(|_| {})?;
@@ -436,17 +468,18 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         result
     }
 
-    /// Removes the record.
+    /// Removes the record of the pending reboot from memory and disk.
     fn forget(&mut self) -> Result<(), RebootError> {
         self.pending = None;
         self.record.iter().try_for_each(PendingFile::remove)
     }
 
-    /// Undoes the steps, unless the host goes down anyway or has yet to recover from an earlier reboot.
+    /// Cancels the reboot, unless the host is going down anyway or has not recovered from an earlier reboot.
     async fn call_off(&mut self) {
         let (Some(record), Some(pending)) = (&self.record, &self.pending) else {
             return;
         };
+
         let undoing = async || limit(undo(self.session, pending, &self.boot)).await;
         let status = match without_conflict(undoing).await {
             Ok(true) => record.remove().map(|()| "called the reboot off"),
@@ -455,6 +488,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             ),
             Err(error) => Err(error),
         };
+
         self.progress.show(&status.map_or_else(
             |error| {
                 format!(
@@ -467,17 +501,23 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes a turn of this host that the reboot must wait for. From cluster version 5 on, a broken host may reboot, and
-/// the cluster itself holds back one that `will_ask` for room.
+/// Describes a rollout turn on this host that the reboot must wait for, if any.
+///
+/// From cluster version 5 on, only running turns count, so a broken host may reboot. If the host `will_ask` the cluster for
+/// permission, this returns `None`, because the cluster itself then delays the reboot.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
+    if records.has_rule && will_ask {
+        return None;
+    }
+
     let turn = if records.has_rule {
-        records.running.first().filter(|_| !will_ask)?
+        records.running.first()?
     } else {
         records.turns.first()?
     };
     let reason = format!("the turn of the hook {} on this host", turn.hook);
 
-    // Advise a release only if the hook is silent, because a running hook ends its turn by itself.
+    // Suggest releasing the turn only if the hook is not running, because a running hook ends its turn by itself.
     let is_running = items
         .hooks
         .iter()
@@ -488,7 +528,7 @@ fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<
     Some(advise(reason, Some(format_release(turn, &records.host))))
 }
 
-/// Describes why a reboot waits in the queue, with the command that ends the wait. Below cluster version 6 there is no blocker.
+/// Describes why a reboot waits in the queue, and how to end the wait. `blocker` is `None` below cluster version 6.
 pub(crate) fn describe_wait(obstacle: &Obstacle, blocker: Option<&ListedBlocker>) -> String {
     let Some(blocker) = blocker else {
         return advise(obstacle.to_string(), obstacle.advice());

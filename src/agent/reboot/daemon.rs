@@ -1,4 +1,4 @@
-//! The etcd of this host, at its unix socket.
+//! Requests to this host's daemon over its Unix socket.
 
 use serde_json::Value;
 use tokio::time::sleep;
@@ -9,7 +9,7 @@ use crate::client::{Client, Request};
 use crate::fleet::report::Report;
 use crate::fleet::rollout::{Cause, OwnRecords, Response, TurnNews};
 
-/// A client that does not fail over, since another member would act for its own host.
+/// A client of the local daemon. It never fails over, because another member would apply the requests to its own host.
 pub(crate) struct Daemon {
     client: Client,
 }
@@ -28,7 +28,7 @@ impl Daemon {
         report.map_err(|error| RebootFailure::Unavailable(RebootError::NoDaemon(error.to_string())))
     }
 
-    /// Returns the reason why it is not healthy.
+    /// Returns the reason why the daemon is unhealthy, or `None` if it is healthy.
     pub(super) async fn find_failure(&self) -> Result<Option<String>, RebootFailure> {
         let response = self.client.send(&Request::page("/health")).await?;
         let health: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -36,7 +36,7 @@ impl Daemon {
         Ok((health["health"] != "true").then(|| reason.to_owned()))
     }
 
-    /// Reads the drains and turns of this host linearizably; none below cluster version 4.
+    /// Reads this host's drains and rollout turns linearizably. Returns `None` below cluster version 4.
     pub(super) async fn fetch_records(&self) -> Result<Option<OwnRecords>, RebootFailure> {
         match self.client.fetch_own_records().await {
             Err(error) if error.is_unsupported() => Ok(None),
@@ -44,7 +44,7 @@ impl Daemon {
         }
     }
 
-    /// Asks for room among the hosts that are out. If there is any, this host is drained.
+    /// Asks the cluster for permission to take this host out of service. If it is granted, the cluster drains the host.
     pub(super) async fn ask_for_room(
         &self,
         services: &[String],

@@ -7,7 +7,7 @@ use crate::client::{self, Answer, Fault, RecordError};
 
 /// The reason why a reboot, or a change of its lock, has not taken place.
 pub(crate) enum RebootError {
-    /// A file or a program of this host failed.
+    /// A local file operation or command failed.
     Local(String),
     /// The daemon of this host does not respond.
     NoDaemon(String),
@@ -21,7 +21,7 @@ pub(crate) enum RebootError {
     TimedOut,
 }
 
-/// The failure of a step.
+/// The failure of one step of a reboot, classified by whether to retry.
 pub(crate) enum RebootFailure {
     /// The lock has changed since it was read.
     Conflict,

@@ -17,7 +17,7 @@ use crate::client::{Answer, Client, Error, Get, Node, Request};
 use crate::fleet::rollout::REBOOT_LOCK;
 use crate::fleet::rollout::semaphore::{Note, Semaphore};
 
-/// The lock at one moment. A change succeeds only if the lock is still the same.
+/// A snapshot of the reboot lock. A write succeeds only if the lock is unchanged since the snapshot.
 pub(crate) struct Lock {
     pub(crate) semaphore: Semaphore,
     pub(crate) holders: Vec<Holder>,
@@ -37,6 +37,7 @@ impl Lock {
                 ))
             })?,
         };
+
         let mut holders = Vec::new();
         for id in semaphore.holders() {
             let value = get(client, &Note::key(id))
@@ -49,6 +50,7 @@ impl Lock {
                 name: note.map(|note| note.name),
             });
         }
+
         let index = node.map(|node| node.modified_index);
         Ok(Self {
             semaphore,
@@ -59,13 +61,14 @@ impl Lock {
 
     /// Waits until the lock may have changed.
     pub(super) async fn wait_for_change(&self, client: &Arc<Client>) {
-        // The history may no longer reach back to the last change.
+        // Watch from the current index, because the event history may no longer include the lock's last change.
         let subject = WatchSubject {
             key: REBOOT_LOCK.to_owned(),
             recursive: false,
             since: None,
         };
         let mut watch = Watch::start(Arc::clone(client), subject);
+
         while let Ok(event) = watch.next().await {
             if matches!(
                 event,
@@ -79,6 +82,7 @@ impl Lock {
                 }
             }
         }
+
         sleep(POLL_INTERVAL).await;
     }
 
@@ -100,7 +104,7 @@ impl Lock {
         self.write(client, Some(set)).await
     }
 
-    /// Removes a holder. The lock is written even without it, so that a delayed request to take it fails.
+    /// Removes `holder`. Rewrites the lock even if `holder` is absent, so that a delayed request to take the lock fails.
     pub(crate) async fn release(
         mut self,
         client: &Client,
@@ -110,9 +114,11 @@ impl Lock {
         if is_held {
             self.semaphore.remove(&holder.id);
         }
+
         let delete = json!({"action": "delete", "key": Note::key(&holder.id)});
-        self.write(client, (is_held && holder.name.is_some()).then_some(delete))
-            .await
+        let has_note = is_held && holder.name.is_some();
+        let note_change = if has_note { Some(delete) } else { None };
+        self.write(client, note_change).await
     }
 
     pub(crate) async fn set_max(mut self, client: &Client, max: i64) -> Result<(), RebootFailure> {
@@ -129,6 +135,7 @@ impl Lock {
         let set = json!({"action": "set", "key": REBOOT_LOCK, "value": value});
         let then = Vec::from_iter([set].into_iter().chain(note));
         let body = json!({"compare": [compare], "then": then});
+
         let request = Request::json(Method::POST, "/v2/txn", &body);
         let response = check(client.send(&request).await?)?;
         let result: Value = serde_json::from_slice(&response.body).unwrap_or_default();

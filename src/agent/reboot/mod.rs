@@ -1,6 +1,7 @@
 //! A reboot under CoreOS's reboot lock.
 //!
-//! `plan` decides, `before` acts up to the reboot, and `after` from the boot on. `pending` connects the two.
+//! `plan` makes the decisions. `before` carries them out up to the reboot, and `after` continues after the boot. `pending`
+//! keeps the state on disk in between.
 
 mod after;
 mod before;
@@ -31,23 +32,23 @@ use crate::cluster::Address;
 use crate::host::stderr::{self, escape_controls};
 use crate::host::systemd;
 
-/// The delay before the facts are read again.
+/// The delay before the state of the host and cluster is read again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The longest wait for a watch, after which the facts are read anyway.
+/// The maximum wait for a watch event, after which the state is read again anyway.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout for reading the facts, or for one change.
+/// The timeout for the requests of one step of a reboot.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The interface of a reboot to the command that runs it.
+/// The cluster access and error formatting that the calling command provides to a reboot.
 pub(crate) trait RebootSession {
     fn client(&self) -> &Arc<Client>;
 
     /// Creates a client with the same settings for one address.
     fn connect(&self, address: Address) -> Client;
 
-    /// Lists the voters. Their health is checked only if `checks`, since that takes requests to all of them.
+    /// Lists the voting members. Probes their health only if `checks` is set, because that costs a request to each.
     async fn list_voters(&self, checks: bool) -> Result<Vec<Voter>, RebootFailure>;
 
     /// Returns the text of an error, for the status line.
@@ -87,7 +88,7 @@ impl Progress {
             RebootFailure::Conflict => {}
             RebootFailure::Unavailable(error) => {
                 session.client().prefer_next();
-                // The reason differs from member to member; one line for each outage is enough.
+                // Log only once per outage, because the error text differs from member to member.
                 if !self.shows_outage {
                     self.show(&format!(
                         "waiting for the cluster: {}",
@@ -103,7 +104,7 @@ impl Progress {
     }
 }
 
-/// Awaits the requests of one step.
+/// Runs `step` with [`STEP_TIMEOUT`], and reports a timeout as a retryable failure.
 async fn limit<T>(
     step: impl Future<Output = Result<T, RebootFailure>>,
 ) -> Result<T, RebootFailure> {
@@ -113,7 +114,7 @@ async fn limit<T>(
         .unwrap_or_else(|_| Err(silence()))
 }
 
-/// Repeats a change of the lock until no other change comes between.
+/// Retries a change of the reboot lock until it does not conflict with a concurrent write.
 pub(crate) async fn without_conflict<T>(
     change: impl AsyncFn() -> Result<T, RebootFailure>,
 ) -> Result<T, RebootError> {

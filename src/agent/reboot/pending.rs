@@ -12,7 +12,7 @@ use crate::host::atomic_file::{self, PRIVATE};
 
 const DIRECTORY: &str = "/var/lib/etcd-reboot";
 
-/// The record. `etcd-reboot-finish.service` runs while it exists.
+/// The file that records a pending reboot. `etcd-reboot-finish.service` runs while it exists.
 const FILE: &str = "/var/lib/etcd-reboot/pending";
 
 const FORMAT: u32 = 1;
@@ -22,11 +22,11 @@ const FORMAT: u32 = 1;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Pending {
     format: u32,
-    /// The id of the boot that is to end.
+    /// The boot id at the time when the reboot was requested.
     pub(super) boot: String,
     /// Whether systemd may have been told to reboot.
     pub(super) is_committed: bool,
-    /// The identity under which the lock is taken.
+    /// The machine id under which this host takes the lock.
     pub(super) id: String,
     pub(super) name: String,
     pub(super) has_daemon: bool,
@@ -64,7 +64,7 @@ impl Pending {
     }
 }
 
-/// Exclusive access to the record, which ends with the process.
+/// An exclusive file lock on the record of the pending reboot. The kernel releases it if the process dies.
 pub(super) struct PendingFile {
     _lock: File,
 }

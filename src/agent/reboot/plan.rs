@@ -1,5 +1,6 @@
-//! The decisions of a reboot, without IO. Each depends only on the current facts, so a step may fail, be repeated, or be
-//! taken over by another process.
+//! Decides the next step of a reboot. This module does no I/O.
+//!
+//! Each decision depends only on the current state, so a step may fail, be repeated, or be taken over by another process.
 
 /// The fewest voters that keep their quorum while one is down.
 const VOTERS_MIN: usize = 3;
@@ -10,7 +11,7 @@ pub(crate) struct Holder {
     pub(crate) id: String,
     /// The host name; none for a holder that locksmith has added.
     pub(crate) name: Option<String>,
-    /// Whether it is known not to be a member.
+    /// Whether the holder is known to be a worker, whose reboot cannot affect the quorum.
     pub(crate) is_worker: bool,
 }
 
@@ -24,7 +25,7 @@ impl Holder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
     pub(crate) name: String,
-    /// The reason why it is not known to be healthy.
+    /// The reason why the member is not known to be healthy, or `None` if it is healthy.
     pub(crate) failure: Option<String>,
 }
 
@@ -52,6 +53,7 @@ impl Claim<'_> {
                 "the reboot lock, held by {twin} under the machine id of this host"
             ));
         }
+
         if self.available < 1 {
             let names = Vec::from_iter(holders.map(Holder::label)).join(", ");
             return Some(if names.is_empty() {
@@ -60,6 +62,7 @@ impl Claim<'_> {
                 format!("the reboot lock, held by {names}")
             });
         }
+
         let member = holders.find(|holder| !holder.is_worker && !self.own.is_worker)?;
         Some(format!(
             "the reboot lock, held by {}: members reboot one at a time",
@@ -72,16 +75,16 @@ impl Claim<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct Before<'a> {
     pub(super) claim: Claim<'a>,
-    /// The voters, which were checked after the lock was read. A worker needs none.
+    /// The voting members, with their health as checked after the lock was read. Empty on a worker.
     pub(super) voters: &'a [Voter],
     pub(super) is_forced: bool,
     /// Whether the lock is held for an earlier reboot, after which this host has not recovered.
     pub(super) is_inherited: bool,
-    /// A closed window or an inhibitor.
+    /// A description of the closed reboot window or systemd inhibitor that delays the reboot.
     pub(super) restraint: Option<&'a str>,
     /// A change that must not be interrupted, such as a turn in a rollout.
     pub(super) work: Option<&'a str>,
-    /// Whether the host has a daemon, and not yet the drain of a reboot.
+    /// Whether the host has a daemon and has not yet been drained for this reboot.
     pub(super) needs_drain: bool,
     /// The services and locks that the drain has yet to remove.
     pub(super) remaining: &'a [String],
@@ -93,7 +96,7 @@ pub(super) enum RebootStep {
     Refuse(String),
     WaitFor(String),
     Take,
-    /// End the drain and release the lock, and wait for this.
+    /// End the drain, release the lock, and wait for the described condition.
     GiveBack(String),
     Drain,
     Reboot,
@@ -109,7 +112,9 @@ impl Before<'_> {
                 self.voters.len()
             ));
         }
-        let unhealthy = self.voters.iter().filter(|_| !is_worker).find_map(|voter| {
+
+        let required_voters = if is_worker { &[] } else { self.voters };
+        let unhealthy = required_voters.iter().find_map(|voter| {
             Some(format!(
                 "the voter {}: {}",
                 voter.name,
@@ -118,14 +123,16 @@ impl Before<'_> {
         });
         let work = self.work.map(String::from);
         let restraint = self.restraint.map(String::from);
+
         if !self.claim.is_held() {
-            // A host whose turn never ends must not keep the others from rebooting.
+            // Wait for running work before taking the lock, so that a stuck rollout cannot block other hosts' reboots.
             let obstacle = restraint
                 .or(self.claim.find_obstacle())
                 .or(unhealthy)
                 .or(work);
             return obstacle.map_or(RebootStep::Take, RebootStep::WaitFor);
         }
+
         match (restraint.or(unhealthy), work) {
             (Some(reason), _) if !self.is_inherited => RebootStep::GiveBack(reason),
             (Some(reason), _) | (None, Some(reason)) => RebootStep::WaitFor(reason),
@@ -143,12 +150,13 @@ impl Before<'_> {
 pub(super) struct After<'a> {
     pub(super) is_held: bool,
     pub(super) has_reboot_drain: bool,
-    /// Whether an operator keeps the services out.
+    /// Whether an operator has drained the host, so that its services are not expected back.
     pub(super) has_operator_drain: bool,
     /// The reason why the daemon is not healthy.
     pub(super) failure: Option<&'a str>,
-    /// The keys that were announced before the reboot, and those that are now.
+    /// The keys that were announced before the reboot, and must come back.
     pub(super) expected: &'a [String],
+    /// The keys that are announced now.
     pub(super) announced: &'a [String],
 }
 
@@ -171,6 +179,7 @@ impl After<'_> {
         if let Some(failure) = self.failure {
             return Recovery::WaitFor(format!("etcd on this host: {failure}"));
         }
+
         let missing = self
             .expected
             .iter()
@@ -179,6 +188,7 @@ impl After<'_> {
         if missing.is_empty() || self.has_operator_drain {
             return Recovery::Release;
         }
+
         Recovery::WaitFor(format!(
             "the announcement of {}; start or repair the service and its announcer, or run etcdctl reboot --release",
             missing.join(", ")

@@ -10,13 +10,13 @@ use tokio::time::sleep;
 use super::system;
 use super::window::RebootWindow;
 
-/// The time between two checks. A timer would miss a step of the clock.
+/// The polling interval for the reboot window and inhibitors. One long sleep would miss changes of the system clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The directory in which logind has a file for each inhibitor.
 const INHIBITORS: &str = "/run/systemd/inhibit";
 
-/// Describes the closed window, or else a blocking inhibitor.
+/// Describes what delays the reboot, if anything: a closed reboot window, or else a blocking systemd inhibitor.
 pub(super) async fn find_restraint(window: Option<RebootWindow>) -> Option<String> {
     match window.and_then(|window| window.find_opening(&Zoned::now())) {
         Some(opening) => Some(format!(
@@ -34,7 +34,9 @@ pub(super) async fn wait_for_change(window: Option<RebootWindow>, known: &str) {
     }
 }
 
-/// Asks logind. `systemctl reboot` ignores inhibitors up to systemd 256, and later refuses only after the drain.
+/// Asks logind for an inhibitor that blocks shutdown, and describes it.
+///
+/// `systemctl reboot` is no substitute: it ignores inhibitors up to systemd 256, and would refuse only after the drain.
 async fn find_inhibitor() -> Option<String> {
     let call = [
         "--json=short",
@@ -46,12 +48,14 @@ async fn find_inhibitor() -> Option<String> {
         "ListInhibitors",
     ];
     let output = system::run("busctl", &call).await;
+
     let json = output.map(|output| output.stdout).unwrap_or_default();
     let response: Value = serde_json::from_slice(&json).unwrap_or_default();
     if let Some(inhibitors) = response["data"][0].as_array() {
         return inhibitors.iter().find_map(describe_blocking);
     }
-    // A host without D-Bus or logind has none.
+
+    // If logind does not respond, wait only if inhibitor files exist, because the host may have no D-Bus or logind.
     let has_any = fs::read_dir(INHIBITORS).is_ok_and(|mut files| files.next().is_some());
     has_any.then(|| {
         format!("systemd-logind to list the inhibitors in {INHIBITORS}; see systemd-inhibit --list")
@@ -61,8 +65,8 @@ async fn find_inhibitor() -> Option<String> {
 fn describe_blocking(inhibitor: &Value) -> Option<String> {
     let [what, who, why, mode] =
         [0_usize, 1, 2, 3].map(|at| inhibitor[at].as_str().unwrap_or_default());
-    let is_blocking =
-        matches!(mode, "block" | "block-weak") && what.split(':').any(|one| one == "shutdown");
+    let is_blocking = matches!(mode, "block" | "block-weak")
+        && what.split(':').any(|operation| operation == "shutdown");
     let pid = &inhibitor[5];
     is_blocking.then(|| format!("the inhibitor {who:?} ({why}); to end it, run: kill {pid}"))
 }

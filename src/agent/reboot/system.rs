@@ -20,7 +20,9 @@ pub(crate) fn read_machine_id() -> Result<String, RebootError> {
     read_id("/etc/machine-id")
 }
 
-/// Reads an id that changes with each boot. A soft reboot keeps the kernel's; systemd counts those from version 256 on.
+/// Returns an id that changes with each boot.
+///
+/// A soft reboot keeps the kernel's boot id, so this appends the soft reboot count, which systemd 256 and later provide.
 pub(super) async fn read_boot_id() -> Result<String, RebootError> {
     let kernel = read_id("/proc/sys/kernel/random/boot_id")?;
     let count = require(&["show", "--value", "--property=SoftRebootsCount"]).await?;
@@ -33,12 +35,13 @@ pub(super) async fn read_boot_id() -> Result<String, RebootError> {
 fn read_id(path: &str) -> Result<String, RebootError> {
     let text = fs::read_to_string(path);
     let text = text.map_err(|error| RebootError::Local(format!("cannot read {path}: {error}")))?;
+
     let id = text.trim();
-    if id.is_empty()
-        || !id
+    let is_valid = !id.is_empty()
+        && id
             .chars()
-            .all(|digit| digit.is_ascii_hexdigit() || digit == '-')
-    {
+            .all(|digit| digit.is_ascii_hexdigit() || digit == '-');
+    if !is_valid {
         return Err(RebootError::Local(format!(
             "{path} has no valid id; see machine-id(5)"
         )));
@@ -46,7 +49,7 @@ fn read_id(path: &str) -> Result<String, RebootError> {
     Ok(id.to_owned())
 }
 
-/// Describes a running change of packages. An update asks for a reboot before it is complete.
+/// Describes a running package manager, if any. An update may request a reboot before it has finished.
 pub(super) fn find_package_change() -> Option<String> {
     let is_locked = |path: &&str| {
         // Look only for write locks, because any user who can read the file can hold a read lock.
@@ -88,6 +91,7 @@ async fn require(arguments: &[&str]) -> Result<String, RebootError> {
         ),
         Err(error) => error.to_string(),
     };
+
     Err(RebootError::Local(format!(
         "systemctl {} failed: {reason}",
         arguments.join(" ")
@@ -95,7 +99,7 @@ async fn require(arguments: &[&str]) -> Result<String, RebootError> {
 }
 
 pub(super) async fn run(program: &str, arguments: &[&str]) -> std::io::Result<Output> {
-    // In a group of its own, since after a Ctrl-C its outcome would be unknown.
+    // Use a separate process group, because a Ctrl-C would otherwise kill the program and leave its outcome unknown.
     Command::new(program)
         .args(arguments)
         .env_remove("NOTIFY_SOCKET")

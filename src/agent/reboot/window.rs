@@ -1,4 +1,4 @@
-//! The days and the time for reboots: locksmith's form, extended by lists and ranges of days. Pure.
+//! The reboot window, in locksmith's syntax extended by lists and ranges of days. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use jiff::{ToSpan, Zoned};
 
 use crate::{duration, environment_file, user_file};
 
-/// The variables of locksmith, which `coreos.locksmith` sets.
+/// locksmith's environment variables for the reboot window, which `coreos.locksmith` sets.
 pub(crate) const START_VARIABLE: &str = "REBOOT_WINDOW_START";
 pub(crate) const LENGTH_VARIABLE: &str = "REBOOT_WINDOW_LENGTH";
 
-/// The prefix that locksmith also accepts for them.
+/// An optional prefix that locksmith accepts on the names of the window variables.
 pub(crate) const LOCKSMITH_PREFIX: &str = "LOCKSMITHD_";
 
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
@@ -28,7 +28,7 @@ pub(crate) struct RebootWindow {
     length: Duration,
 }
 
-/// A refused window.
+/// An error in the definition of a reboot window.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidWindow {
     #[error(
@@ -45,7 +45,7 @@ pub(crate) enum InvalidWindow {
 
 type WindowVariables = BTreeMap<String, String>;
 
-/// A line of a window file that sets neither variable, with its number.
+/// The number and text of a line in a window file that sets neither the start nor the length.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {0} is {1:?}, expected REBOOT_WINDOW_START=TIME or REBOOT_WINDOW_LENGTH=DURATION")]
 pub(crate) struct InvalidWindowLine(usize, String);
@@ -68,11 +68,13 @@ impl RebootWindow {
         }
     }
 
-    /// Returns the next opening; none while the window is open. A time that the clocks skip is moved by the gap, and of
-    /// one that they repeat the first counts.
+    /// Returns the time at which the window next opens, or `None` while it is open.
+    ///
+    /// At a daylight saving change, a skipped start time moves later by the gap, and a repeated time uses its first occurrence.
     pub(crate) fn find_opening(&self, now: &Zoned) -> Option<Zoned> {
         let dates = now.date().saturating_sub(8.days()).series(1.day());
         let is_open = |start: &Zoned| now.duration_since(start).unsigned_abs() <= self.length;
+
         dates
             .filter(|date| {
                 let weekday = date.weekday().to_sunday_zero_offset();
@@ -84,7 +86,9 @@ impl RebootWindow {
     }
 }
 
-/// Returns the variables of a window file. systemd would skip a line with a slip, and the host would reboot at any time.
+/// Parses the variables of a window file.
+///
+/// Rejects invalid lines, because ignoring a typo, as systemd does, would let the host reboot at any time.
 pub(crate) fn parse_file(text: &str) -> Result<WindowVariables, InvalidWindowLine> {
     let mut variables = BTreeMap::new();
     for (at, line) in text.split(['\n', '\r']).enumerate() {
@@ -92,6 +96,7 @@ pub(crate) fn parse_file(text: &str) -> Result<WindowVariables, InvalidWindowLin
         if line.is_empty() || line.starts_with(';') {
             continue;
         }
+
         let bare = line
             .trim_start_matches("export ")
             .trim_start_matches(LOCKSMITH_PREFIX);

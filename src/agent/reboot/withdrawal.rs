@@ -8,10 +8,10 @@ use crate::agent::services::may_be_announced;
 use crate::fleet::report::{HOLDING, Item, Items};
 use crate::fleet::rollout::to_service_keys;
 
-/// The longest wait for the announcers and locks of a drained host. The shutdown stops the rest.
+/// The maximum wait for a drained host's announcers and locks to withdraw. The shutdown stops any that remain.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// The longest wait after the stop delay for a confirmation that the cluster does not require.
+/// The maximum wait after the stop delay for a follower hook to apply a withdrawal, if its confirmation is optional.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The unfinished part of a reboot's drain.
@@ -21,22 +21,22 @@ pub(super) struct DrainProgress {
     pub(super) remaining: Vec<String>,
     /// A failing follower that the reboot waits for.
     pub(super) failure: Option<String>,
-    /// The confirmations that the reboot does without.
+    /// Warnings about follower hooks that have not confirmed a withdrawal, and that the reboot no longer waits for.
     pub(super) warnings: Vec<String>,
 }
 
 impl DrainProgress {
-    /// Judges a drain of this age. Every follower must confirm the withdrawal of the keys in `needs_followers`.
+    /// Evaluates a drain that began `age` ago. Every follower must confirm the withdrawal of the keys in `needs_followers`.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
-        let is_patient = age < DRAIN_TIMEOUT;
+        let is_within_timeout = age < DRAIN_TIMEOUT;
 
         for service in &items.services {
             if service.is_settling {
                 let is_required = contains_key(needs_followers, service.key_or_name())
                     && service.is_failing != Some(true);
                 progress.add_settling(service, is_required, age);
-            } else if is_patient && may_be_announced(service) {
+            } else if is_within_timeout && may_be_announced(service) {
                 progress.remaining.push(service.key_or_name().to_owned());
             }
         }
@@ -44,7 +44,7 @@ impl DrainProgress {
         let held = items
             .locks
             .iter()
-            .filter(|lock| is_patient && lock.state == HOLDING);
+            .filter(|lock| is_within_timeout && lock.state == HOLDING);
         progress
             .remaining
             .extend(held.map(|lock| lock.key_or_name().to_owned()));
@@ -78,7 +78,7 @@ impl DrainProgress {
     }
 }
 
-/// Returns whether a list from the cluster's records has an announced key.
+/// Returns whether `key`, once normalized, is in a list of service keys from the cluster's records.
 pub(super) fn contains_key(recorded: &[String], key: &str) -> bool {
     to_service_keys(&[&[key.to_owned()]])
         .iter()

@@ -1,4 +1,4 @@
-//! A host's side of a rollout, which a hook drives. Pure.
+//! The state machines with which a hook takes part in a rollout. This module does no I/O.
 
 mod machine;
 mod status;

@@ -1,16 +1,16 @@
-//! The situation of a hook that verifies its changes.
+//! The status of a hook that verifies its changes.
 
 use std::fmt;
 
 use crate::fleet::rollout::Obstacle;
 
-/// The situation of a hook, for its status line.
+/// The rollout state of a hook, as shown in its status line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Status {
     UpToDate,
     Changing,
     Waiting(Obstacle),
-    /// The cluster did not take a step, with this error.
+    /// The last request to the cluster failed with this error.
     Unreachable(String),
     Rejected(String),
     RolledBack(String),

@@ -1,4 +1,4 @@
-//! The delays of a host's machine.
+//! Retry timers for the rollout state machine.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use crate::backoff::Backoff;
 /// The delays between attempts that fail.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// The earliest time for the next attempt at something.
+/// A retry timer with exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Timer {
     pub(super) at: Option<Instant>,
@@ -15,7 +15,7 @@ pub(super) struct Timer {
 }
 
 impl Timer {
-    /// Returns whether its time has come. If not, lowers `wake` to it.
+    /// Returns whether the timer has expired. If not, makes sure that `wake` is no later than the timer's deadline.
     pub(super) fn is_due(self, now: Instant, wake: &mut Option<Instant>) -> bool {
         let pending = self.at.filter(|at| *at > now);
         *wake = pending.into_iter().chain(*wake).min();
@@ -32,7 +32,9 @@ impl Timer {
     }
 
     pub(super) fn until(at: Instant) -> Self {
-        let (at, failures) = (Some(at), 0);
-        Self { at, failures }
+        Self {
+            at: Some(at),
+            failures: 0,
+        }
     }
 }

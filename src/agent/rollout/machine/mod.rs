@@ -1,7 +1,7 @@
-//! The decisions of one hook on one host: when to ask for a turn, apply, roll back and report. The time is a parameter.
+//! Decides when a hook asks for its turn, applies a change, rolls back and reports. The caller passes in the current time.
 //!
-//! Two orders keep a crash harmless. The host records on its disk that it is changing after it has got the turn and before it
-//! touches a file; and it gives the turn back only after its disk says that the change is over.
+//! Two ordering rules make a crash harmless. The host persists the start of a change after it gets the turn and before it
+//! touches a file. It releases the turn only after it has persisted the end of the change.
 
 mod protocol;
 mod queries;
@@ -17,33 +17,33 @@ use crate::fleet::rollout::{
     HookFacts, ListedBlocker, Obstacle, Phase, Request, RolloutStep, TurnNews, View,
 };
 
-/// The longest wait for a host that goes first. It may be down.
+/// The maximum wait for a host that has precedence in the rollout, in case that host is down.
 pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 
-/// The interval at which a step is repeated, since a restore may have lost it, or a watch its news.
+/// The interval for resending the last request, in case a restore has lost it or a watch has missed an update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The settings of a hook.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
-    /// None without `rollout`: the host then decides alone.
+    /// The number of hosts that may change at once. `None` without `rollout`, in which case the host does not coordinate.
     pub(crate) at_once: Option<u32>,
     pub(crate) recursive: bool,
 }
 
-/// The state that a host should have, and what it finds on its disk.
+/// The desired state of a host, and how the files on its disk compare with it.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) view: View,
-    /// Whether its files are those of `view`, and no command is pending.
+    /// Whether the host's files match `view`, and no command is pending.
     pub(crate) is_current: bool,
-    /// Whether it has neither files nor a live service, and so needs no turn.
+    /// Whether the host has neither files nor a live service, and so needs no turn.
     pub(crate) is_new: bool,
-    /// Whether the hook rolls back, and has files that passed.
+    /// Whether rollback is enabled, and the hook has known-good files to restore.
     pub(crate) can_roll_back: bool,
 }
 
-/// A change that was begun.
+/// An attempt to apply one version of the keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attempt {
     view: View,
@@ -58,7 +58,7 @@ pub(crate) enum Progress {
     #[default]
     Settled,
     Changing(Attempt),
-    /// The host is broken.
+    /// The change has failed, and has not been rolled back.
     Failed {
         attempt: Attempt,
         reason: String,
@@ -72,23 +72,23 @@ pub(crate) enum Progress {
     },
 }
 
-/// The next thing to do. Each but `Wait` has a method that takes its result.
+/// The next action for the caller, which reports the result of each action except `Wait` back to the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
     reason = "an action is carried out at once, and never stored"
 )]
 pub(crate) enum Action {
-    /// Write this durably; then [`Machine::saved`].
+    /// Persist this progress, then call [`Machine::saved`].
     Save(Progress),
-    /// Send this; then [`Machine::responded`], also after giving up.
+    /// Send this request, then call [`Machine::responded`], even if the request fails.
     Send(Request),
-    /// Replace the files by those of the target, run the command and verify, even if no file differs; then
+    /// Install the target's files, run the command and verify, even if no file differs. Then call
     /// [`Machine::applied`].
     Apply,
-    /// Do the same with the last files that passed; then [`Machine::rolled_back`].
+    /// Restore the last known-good files, run the command and verify. Then call [`Machine::rolled_back`].
     RollBack,
-    /// Sleep until then, or until there is another target.
+    /// Sleep until the given time, if any, or until the target changes.
     Wait(Option<Instant>),
 }
 
@@ -96,14 +96,14 @@ pub(crate) enum Action {
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Passed,
-    /// It has failed, for this reason, before any file was replaced.
+    /// The change failed for this reason before any file was replaced.
     Untouched(String),
-    /// The same, by a fault of the host, such as a full disk.
+    /// A fault of the host, such as a full disk, stopped the change before any file was replaced.
     Unable(String),
     /// The services could not be withdrawn, for this reason, and nothing was touched. That is never the change's fault.
     Postponed(String),
     Failed(String),
-    /// It was given up for another target, which follows in the same turn.
+    /// The change was abandoned for a newer target, which is applied in the same turn.
     Superseded,
 }
 
@@ -113,29 +113,29 @@ pub(crate) struct Machine {
     options: Options,
     target: Option<Target>,
     progress: Progress,
-    /// The progress on the disk; not known after `save_error`.
+    /// The progress that is stored on disk, or `None` if a failed write has left it unknown.
     saved: Option<Progress>,
     save_error: Option<String>,
-    /// The progress before a change that may begin, and has not yet.
+    /// The progress to restore if the pending change is cancelled before it is applied.
     before: Option<Progress>,
-    /// The view that has passed, until that is reported. Otherwise keys that keep changing would leave the turn with one host.
+    /// The last successfully applied view, kept until it is reported. Reporting it frees the turn even if keys keep changing.
     passed: Option<View>,
-    /// Whether the operator has asked to try a state again.
+    /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
     /// The reason why the last change could not begin, until the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The last confirmation that a step has carried.
+    /// The latest value of [`HookFacts::confirmed`] that was sent to the cluster.
     confirmed: u64,
     news: Option<TurnNews>,
     seen: u64,
-    /// The step whose response is due.
+    /// The request that was sent and is awaiting its response.
     sent: Option<RolloutStep>,
-    /// The last report that the cluster has taken, and the time to repeat it.
+    /// The last report that the cluster has accepted, and the time at which to resend it.
     reported: Option<(RolloutStep, Instant)>,
-    /// The refusal of the last request for a turn, and since when it has been of this kind.
+    /// The reason why the last request for a turn was refused, and the time of the first refusal of that kind.
     obstacle: Option<(Obstacle, Instant)>,
-    /// The cause of that refusal, from cluster version 6 on.
+    /// The detailed reason why the last request for a turn was refused. Available from cluster version 6 on.
     blocker: Option<ListedBlocker>,
     /// The error of the last request.
     error: Option<String>,
@@ -196,31 +196,36 @@ impl Machine {
         }
     }
 
-    /// Sets the target. Call it between actions, since it describes the disk.
+    /// Sets the target. Call this only between actions, because an action may change the files that `target` describes.
     pub(crate) fn observe(&mut self, target: Target) {
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
-            (self.applying, self.is_retry_ordered) = (Timer::default(), false);
+            self.applying = Timer::default();
+            self.is_retry_ordered = false;
             if !matches!(self.obstacle, Some((Obstacle::Precedence { .. }, _))) {
                 self.obstacle = None;
             }
         }
+
         let is_same = |old: &Target| {
             (&old.view.state, &old.view.content, old.is_new)
                 == (&target.view.state, &target.view.content, target.is_new)
         };
-        // Values that come back are no longer halted, which only their index shows.
+        // While halted, ask again even for equal values, because the halt may not apply to them at a newer index.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.news.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same)) {
             self.asking = Timer::default();
         }
+
         self.target = Some(target);
     }
 
-    /// Drops the target of a hook that is held. In a rollout, a working host then reports that it has no state of this cluster.
+    /// Drops the target because the hook is on hold. In a rollout, a healthy host then reports an empty view.
     pub(crate) fn hold(&mut self) {
         self.cancel();
-        (self.obstacle, self.passed) = (None, None);
+        self.obstacle = None;
+        self.passed = None;
+
         let reports = self.options.at_once.is_some() && self.progress.unfinished().is_none();
         self.target = reports.then(|| Target {
             view: View::none(),
@@ -230,13 +235,16 @@ impl Machine {
         });
     }
 
-    /// Ends the delays after failures. Without `rollout`, a state that was rolled back is tried again.
+    /// Resets the retry backoff. Without `rollout`, this also retries a change that was rolled back.
     pub(crate) fn retry(&mut self) {
-        (self.applying, self.rolling_back) = Default::default();
+        self.applying = Timer::default();
+        self.rolling_back = Timer::default();
         self.is_retry_ordered = true;
     }
 
-    /// Rolls back once more, because another program has changed the files since. Only without `rollout`: it has no turn.
+    /// Repeats a completed rollback, because another program has changed the files since.
+    ///
+    /// Does nothing with `rollout`, because the host no longer has a turn.
     pub(crate) fn repair_rollback(&mut self) {
         if let Progress::Undone {
             view,
@@ -250,8 +258,9 @@ impl Machine {
         }
     }
 
-    /// Undoes a change that a crash has interrupted, when the keys cannot be read: that change may be the cause. Its state
-    /// is tried again later. Only without `rollout`: an operator may have released the turn.
+    /// Rolls back a change that a crash has interrupted, if the keys are unreadable. The change may have cut the host off.
+    ///
+    /// The change is retried later. Does nothing with `rollout`, because an operator may have released the turn.
     pub(crate) fn undo_interrupted(&mut self) {
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
@@ -262,7 +271,7 @@ impl Machine {
         }
     }
 
-    /// Gives up the present change, because the hook is removed or replaced. One that has touched the files is rolled back.
+    /// Abandons the current change, because the hook is removed or replaced. Rolls back if files were already touched.
     pub(crate) fn abandon(&mut self) {
         self.cancel();
 
@@ -276,7 +285,7 @@ impl Machine {
         }
     }
 
-    /// Returns whether a change has neither passed nor had its first rollback.
+    /// Returns whether an unfinished or failed change still needs its first rollback attempt.
     pub(crate) fn owes_rollback(&self) -> bool {
         match &self.progress {
             Progress::Changing(attempt) => attempt.can_roll_back && self.before.is_none(),
@@ -287,7 +296,7 @@ impl Machine {
         }
     }
 
-    /// Returns the delay that follows if the present change fails.
+    /// Returns the delay before the next attempt, should the current change fail.
     pub(crate) fn retry_delay(&self) -> Duration {
         self.applying.next_delay()
     }
@@ -304,45 +313,60 @@ impl Machine {
         if !is_saved && self.saving.is_due(now, wake) {
             return Some(Action::Save(self.progress.clone()));
         }
+
         let is_broken = matches!(self.progress, Progress::Failed { .. });
-        // A broken host reports and rolls back also with a full disk, and one that has not begun gives its turn back.
+        // Wait until the progress is saved, with two exceptions for a full disk: a broken host must still report and roll
+        // back, and a host that cannot begin must release its turn.
         if !is_saved && !is_broken && self.inability.is_none() {
             return None;
         }
         if self.before.is_some() {
             return Some(Action::Apply);
         }
+
         let report = self.find_due_report(now, wake);
         let has_report = report.is_some();
         if let Some(action) = report.and_then(|step| self.send(step, now, wake)) {
             return Some(action);
         }
+
         let can_roll_back = self
             .progress
             .unfinished()
-            .is_some_and(|one| one.can_roll_back);
-        // An operator may have stopped the service for a repair.
+            .is_some_and(|attempt| attempt.can_roll_back);
+        // Do not retry a rollback on a drained host, because an operator may have stopped the service to repair it.
         let is_left_alone = self.is_drained() && self.rolling_back.failures > 0;
         if is_broken && can_roll_back && !is_left_alone && self.rolling_back.is_due(now, wake) {
             return Some(Action::RollBack);
         }
+
         if has_report || !is_saved {
             return None;
         }
+
         let target = self.target.clone()?;
         if target.is_current && self.progress.unfinished().is_none() {
-            (self.obstacle, self.is_retry_ordered) = (None, false);
+            self.obstacle = None;
+            self.is_retry_ordered = false;
             self.inability = None;
             let was_settled = std::mem::take(&mut self.progress) == Progress::Settled;
-            return (!was_settled).then(|| self.decide(now, wake))?;
+            if was_settled {
+                return None;
+            }
+            return self.decide(now, wake);
         }
+
         if !self.applying.is_due(now, wake) {
             return None;
         }
         if self.options.at_once.is_some() {
             let step = self.ask(&target, now);
-            return (self.asking.is_due(now, wake)).then(|| self.send(step, now, wake))?;
+            if !self.asking.is_due(now, wake) {
+                return None;
+            }
+            return self.send(step, now, wake);
         }
+
         if self.has_rolled_back(&target.view) && !self.is_retry_ordered {
             return None;
         }
@@ -350,12 +374,12 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the host has never passed, in a cluster that lets such a host retry.
+    /// Returns whether the hook has never succeeded on this host, and the cluster (version 5 or later) lets it retry.
     fn is_novice(&self) -> bool {
         self.facts.has_never_passed && self.news.is_some()
     }
 
-    /// Returns whether this view has failed, and the host has gone back or tries to.
+    /// Returns whether applying `wanted` has failed, and the host has rolled back or is trying to.
     fn has_rolled_back(&self, wanted: &View) -> bool {
         match &self.progress {
             Progress::Failed { attempt, .. } => {
@@ -373,20 +397,26 @@ impl Machine {
         let Some(target) = &self.target else {
             return;
         };
-        // The target cannot tell any more that the service was live before the first try.
+
+        // Inherit `can_roll_back` from the previous attempt, because the target no longer shows that the service was live.
         let was_live = self.is_novice()
             && self
                 .progress
                 .unfinished()
-                .is_some_and(|one| one.can_roll_back);
+                .is_some_and(|earlier| earlier.can_roll_back);
         let attempt = Attempt {
             view: target.view.clone(),
-            is_new: (self.progress.unfinished()).map_or(target.is_new, |one| one.is_new),
+            is_new: self
+                .progress
+                .unfinished()
+                .map_or(target.is_new, |earlier| earlier.is_new),
             can_roll_back: target.can_roll_back || was_live,
         };
+
         let changing = Progress::Changing(attempt);
         self.before = Some(std::mem::replace(&mut self.progress, changing));
-        (self.obstacle, self.is_retry_ordered) = (None, false);
+        self.obstacle = None;
+        self.is_retry_ordered = false;
     }
 
     /// Undoes [`Machine::begin`], unless the change has run.
@@ -396,20 +426,20 @@ impl Machine {
         }
     }
 
-    /// Takes the result of [`Action::Save`].
+    /// Records the result of [`Action::Save`].
     pub(crate) fn saved(&mut self, result: Result<(), impl Display>, now: Instant) {
         self.saved = result.is_ok().then(|| self.progress.clone());
         self.save_error = result.err().map(|error| error.to_string());
+
         if self.saved.is_some() {
             self.saving = Timer::default();
         } else {
             self.saving.back_off(now);
-            if self.news.is_some()
-                && self
-                    .before
-                    .as_ref()
-                    .is_some_and(|before| before.unfinished().is_none())
-            {
+            let is_fresh_change = self
+                .before
+                .as_ref()
+                .is_some_and(|before| before.unfinished().is_none());
+            if self.news.is_some() && is_fresh_change {
                 self.inability.clone_from(&self.save_error);
                 self.applying.back_off(now);
             }
@@ -417,32 +447,37 @@ impl Machine {
         }
     }
 
-    /// Takes the result of [`Action::Apply`].
+    /// Records the result of [`Action::Apply`].
     pub(crate) fn applied(&mut self, outcome: Outcome, now: Instant) {
         let (Some(before), Progress::Changing(attempt)) = (self.before.take(), &self.progress)
         else {
             return;
         };
+
         let attempt = attempt.clone();
         match outcome {
             Outcome::Passed => {
-                (self.progress, self.facts.has_never_passed) = (Progress::Settled, false);
-                (self.applying, self.passed) = (Timer::default(), Some(attempt.view));
+                self.progress = Progress::Settled;
+                self.facts.has_never_passed = false;
+                self.applying = Timer::default();
+                self.passed = Some(attempt.view);
                 if let Some(target) = &mut self.target {
-                    (target.is_current, target.is_new) = (true, false);
+                    target.is_current = true;
+                    target.is_new = false;
                 }
                 return;
             }
             Outcome::Superseded => return,
             Outcome::Postponed(reason) => {
-                // Keep the turn if an earlier change is unfinished.
+                // Report the postponement only if no earlier change is unfinished, because the report releases the turn.
                 if before.unfinished().is_none() {
                     self.inability = Some(reason);
                 }
                 self.progress = before;
             }
             Outcome::Unable(reason) if before.unfinished().is_none() && self.news.is_some() => {
-                (self.progress, self.inability) = (before, Some(reason));
+                self.progress = before;
+                self.inability = Some(reason);
             }
             Outcome::Untouched(reason) | Outcome::Unable(reason)
                 if before.unfinished().is_none() =>
@@ -453,10 +488,11 @@ impl Machine {
                 self.fail(attempt, reason)
             }
         }
+
         self.applying.back_off(now);
     }
 
-    /// Takes the result of [`Action::RollBack`].
+    /// Records the result of [`Action::RollBack`].
     pub(crate) fn rolled_back(&mut self, result: Result<(), impl Display>, now: Instant) {
         let Progress::Failed { attempt, reason } = &mut self.progress else {
             return;
@@ -464,15 +500,18 @@ impl Machine {
         if let Some(target) = &mut self.target {
             target.is_current = false;
         }
+
         const MARK: &str = "; the rollback failed: ";
         reason.truncate(reason.find(MARK).unwrap_or(reason.len()));
         if let Err(error) = result {
             *reason = format!("{reason}{MARK}{error}");
             self.rolling_back.back_off(now);
         } else {
-            let (view, reason) = (attempt.view.clone(), reason.clone());
+            let view = attempt.view.clone();
+            let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
-            // A host that has never passed may cause no halt, so only this delay spaces its tries.
+
+            // Keep the backoff on a host that has never succeeded, because there may be no halt to stop its retries.
             self.applying = if self.is_novice() {
                 Timer {
                     at: Some(now + self.retry_delay()),
@@ -498,12 +537,13 @@ impl Machine {
         };
     }
 
-    /// Returns the situation of the hook.
+    /// Returns the state of the hook for its status line.
     pub(crate) fn status(&self) -> Status {
         let target = self.target.as_ref();
         let is_current = target.is_some_and(|target| target.is_current);
         let is_wanted =
-            |view: &View| !is_current && target.is_none_or(|one| one.view.is_like(view));
+            |view: &View| !is_current && target.is_none_or(|target| target.view.is_like(view));
+
         match (
             &self.progress,
             self.find_inability(),

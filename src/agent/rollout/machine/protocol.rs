@@ -1,4 +1,4 @@
-//! The machine's exchange with the cluster: the step that is due, and the effect of a response or of news.
+//! Builds the rollout state machine's requests to the cluster, and handles the responses and watch updates.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -9,18 +9,18 @@ use crate::fleet::rollout::{
     Response, RolloutStep, TurnNews, Verdict, View,
 };
 
-/// The interval at which a host asks if no watch would tell it of its turn. Such a request writes nothing.
+/// The polling interval for a turn, used when no watch would signal it. A refused request causes no write.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay after any other refusal or an error, and below version 5 after a host's own turn, so that waiting hosts get theirs.
+/// The delay after a halt or an error. Below cluster version 5 it also follows each turn, to let waiting hosts go first.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Machine {
-    /// Sets the facts that each step carries. Call it before [`Machine::observe`].
+    /// Sets the hook details that are sent with each request. Call this before [`Machine::observe`].
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Only a broken host has a report to repeat during its delay.
+            // Cancel the retry delay so that the new facts are sent soon. A broken host sends them with its failure report.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -28,7 +28,7 @@ impl Machine {
         self.facts = facts;
     }
 
-    /// Returns the last news; none before the first response, and below cluster version 5.
+    /// Returns this host's last known queue status. `None` before the first response, and below cluster version 5.
     pub(crate) fn news(&self) -> Option<&TurnNews> {
         self.news.as_ref()
     }
@@ -38,7 +38,7 @@ impl Machine {
         self.obstacle.as_ref().and(self.blocker.as_ref())
     }
 
-    /// Returns the request that asks again for the turn of the running change. The machine does not need the response.
+    /// Returns a request that checks whether the running change still has its turn. The machine does not need the response.
     pub(crate) fn to_confirmation(&self) -> Option<Request> {
         let (Progress::Changing(attempt), Some(before)) = (&self.progress, &self.before) else {
             return None;
@@ -65,14 +65,14 @@ impl Machine {
         self.news.as_ref().is_some_and(|news| news.is_drained)
     }
 
-    /// Takes the result of a watch.
+    /// Records a queue status from the watch, and resends the current request if the status has changed.
     pub(crate) fn hear(&mut self, news: TurnNews, now: Instant) {
         if self.note_news(Some(news)) {
             self.repeat(now);
         }
     }
 
-    /// Makes the present step due again.
+    /// Schedules the current report or turn request to be sent again immediately.
     pub(crate) fn repeat(&mut self, now: Instant) {
         self.asking = Timer::default();
         if let Some((_, at)) = &mut self.reported {
@@ -80,23 +80,27 @@ impl Machine {
         }
     }
 
-    /// Stores news, and returns whether they call for a step.
+    /// Stores the queue status, and returns whether it differs from a previously known status.
     fn note_news(&mut self, news: Option<TurnNews>) -> bool {
-        let (was_drained, old) = (self.is_drained(), std::mem::replace(&mut self.news, news));
+        let was_drained = self.is_drained();
+        let old = std::mem::replace(&mut self.news, news);
         if was_drained && !self.is_drained() {
-            (self.applying.at, self.rolling_back.at) = (None, None);
+            self.applying.at = None;
+            self.rolling_back.at = None;
         }
+
         old.zip(self.news.as_ref())
             .is_some_and(|(old, new)| new.differs_from(&old))
     }
 
-    /// Returns the report of the present state, unless the cluster has it.
+    /// Returns the report to send now, or `None` if there is nothing new to report and no repetition is due.
     pub(super) fn find_due_report(
         &self,
         now: Instant,
         wake: &mut Option<Instant>,
     ) -> Option<RolloutStep> {
         self.options.at_once?;
+
         let failure = |view: &View, phase, reason: &str, is_new| RolloutStep::Failed {
             view: view.clone(),
             phase,
@@ -136,22 +140,24 @@ impl Machine {
             } => failure(view, *phase, reason, false),
             Progress::Changing(_) | Progress::Undone { .. } => return None,
         };
+
         let repeat_at = match (&self.reported, &step) {
-            // A key that is written again with the same value costs no entry in the log at once.
+            // Ignore the index, so that rewriting a key with the same value does not trigger a report and a log entry.
             (Some((RolloutStep::Applied { view: old }, at)), RolloutStep::Applied { view }) => {
-                (old.state == view.state && old.content == view.content).then_some(*at)
+                let is_unchanged = old.state == view.state && old.content == view.content;
+                if is_unchanged { Some(*at) } else { None }
             }
-            (reported, _) => {
-                (reported.as_ref()).and_then(|(old, at)| (*old == step).then_some(*at))
-            }
+            (Some((old, at)), _) if *old == step => Some(*at),
+            _ => None,
         };
+
         let is_due = repeat_at.is_none_or(|at| Timer::until(at).is_due(now, wake));
-        is_due.then_some(step)
+        if is_due { Some(step) } else { None }
     }
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // Such a host has given its turn back.
+        // Do not claim an unfinished turn for a host that has never succeeded, because it releases its turn on failure.
         let is_between_tries = self.is_novice() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
         let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
@@ -161,11 +167,13 @@ impl Machine {
         } else {
             Condition::Working
         };
+
         RolloutStep::Ask {
             view: target.view.clone(),
             condition,
-            is_retry: unfinished.is_some_and(|one| {
-                (!one.can_roll_back || has_no_way_back) && one.view.has_values_of(&target.view)
+            is_retry: unfinished.is_some_and(|attempt| {
+                (!attempt.can_roll_back || has_no_way_back)
+                    && attempt.view.has_values_of(&target.view)
             }),
             is_overdue: matches!(self.obstacle,
                 Some((Obstacle::Precedence { .. }, since)) if now >= since + PRECEDENCE_MAX),
@@ -179,30 +187,34 @@ impl Machine {
         wake: &mut Option<Instant>,
     ) -> Option<Action> {
         let at_once = self.options.at_once?;
-        self.sending.is_due(now, wake).then(|| {
-            self.sent = Some(step.clone());
-            let hook = Some(self.collect_facts(&step));
-            Action::Send(Request {
-                seen: self.seen,
-                at_once,
-                recursive: self.options.recursive,
-                step,
-                hook,
-            })
-        })
+        if !self.sending.is_due(now, wake) {
+            return None;
+        }
+
+        self.sent = Some(step.clone());
+        let hook = Some(self.collect_facts(&step));
+        Some(Action::Send(Request {
+            seen: self.seen,
+            at_once,
+            recursive: self.options.recursive,
+            step,
+            hook,
+        }))
     }
 
     fn collect_facts(&mut self, step: &RolloutStep) -> HookFacts {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
-        let is_about = |view: &View| step.view().is_some_and(|own| own.is_like(view));
-        // A report about earlier files says nothing about the present ones.
-        if self
+        let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
+
+        // Advance `confirmed` only in a request about the current target, because older files prove nothing about it.
+        let is_about_target = self
             .target
             .as_ref()
-            .is_some_and(|target| is_about(&target.view) && (target.is_current || !is_applied))
-        {
+            .is_some_and(|target| is_about(&target.view) && (target.is_current || !is_applied));
+        if is_about_target {
             self.confirmed = self.facts.confirmed;
         }
+
         let content = step.view().map(|view| &view.content);
         HookFacts {
             confirmed: self.confirmed,
@@ -212,24 +224,28 @@ impl Machine {
         }
     }
 
-    /// Stops relying on the last report, since the cluster refuses this host. That ends the status `UpToDate`; an outage does not.
+    /// Forgets the last accepted report, so that the status shows the error instead of `UpToDate`.
+    ///
+    /// Call this when the cluster refuses this host, but not during an outage.
     pub(crate) fn doubt_report(&mut self) {
         self.reported = None;
     }
 
-    /// Takes the result of [`Action::Send`].
+    /// Records the result of [`Action::Send`].
     pub(crate) fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
         let Some(step) = self.sent.take() else {
             return;
         };
+
         let is_ask = matches!(step, RolloutStep::Ask { .. });
         if is_ask {
             self.inability = None;
         }
-        // It may have changed the record, whatever the response.
+        // Forget the last success report, because even a failed turn request may have overwritten it in the cluster.
         if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
             self.reported = None;
         }
+
         let Response {
             revision,
             verdict,
@@ -238,17 +254,21 @@ impl Machine {
         } = match response {
             Ok(response) => response,
             Err(error) => {
-                (self.error, self.obstacle) = (Some(error.to_string()), None);
+                self.error = Some(error.to_string());
+                self.obstacle = None;
                 self.sending = Timer::until(now + PAUSE);
                 return;
             }
         };
-        (self.seen, self.error) = (revision, None);
+
+        self.seen = revision;
+        self.error = None;
         if (news.is_some() || verdict != Verdict::Outdated) && self.note_news(news) {
             self.asking = Timer::default();
         }
+
         match verdict {
-            // That is normal twice: after a start, and when a host begins to wait.
+            // Retry twice without delay, because a stale revision is normal after a start and when a host begins to wait.
             Verdict::Outdated => {
                 self.sending.failures = self.sending.failures.saturating_add(1);
                 self.sending.at = (self.sending.failures > 2).then(|| now + PAUSE);
@@ -264,9 +284,10 @@ impl Machine {
                 {
                     *is_reported = true;
                 }
+
                 let has_passed = self.passed.take().is_some();
                 if self.news.is_some() {
-                    // The report may have ended its place in the queue.
+                    // Ask again at once, because the report may have removed this host from the queue.
                     self.asking = Timer::default();
                 } else if has_passed {
                     self.asking = Timer::until(now + PAUSE);
@@ -290,13 +311,15 @@ impl Machine {
             let reason = format!("interrupted, and then {obstacle}");
             self.fail(attempt.clone(), reason);
         }
+
         let kind = std::mem::discriminant(&obstacle);
         let same = self.obstacle.take().filter(|(old, _)| {
             std::mem::discriminant(old) == kind
                 && (self.news.is_none() || old.host() == obstacle.host())
         });
         let since = same.map_or(now, |(_, since)| since);
-        // A namesake loses its turn by silence, which changes no record.
+
+        // Poll if another host with the same name has the turn, because its turn can time out without a watch event.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
             && self.news.as_ref().is_some_and(|news| {
                 news.is_drained || !matches!(news.place, QueuePlace::Absent | QueuePlace::Ready)

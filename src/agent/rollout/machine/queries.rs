@@ -1,4 +1,4 @@
-//! The facts about a machine that its host reports.
+//! Read-only queries on the rollout state machine, for the host's report.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ impl Machine {
         has_files && self.progress.unfinished().is_none()
     }
 
-    /// Returns whether all that is due at this time is to repeat the report that the host has its target.
+    /// Returns whether the only work due at `time` is to resend the report that the host is up to date.
     pub(crate) fn only_repeats_at(&self, time: Instant) -> bool {
         let Some((RolloutStep::Applied { view }, repeat_at)) = &self.reported else {
             return false;
@@ -43,7 +43,7 @@ impl Machine {
             }
         };
 
-        // Later keys that render the same files would fail in the same way.
+        // Extend the failure to the target's index if the target renders the same files, because it would fail in the same way.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

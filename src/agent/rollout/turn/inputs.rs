@@ -16,21 +16,21 @@ pub(crate) struct TurnPlan {
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
-    /// Whether the hook names its services, and does not have `withdraw: false`.
+    /// Whether the services are withheld during the change: the hook sets `services`, and not `withdraw: false`.
     pub(crate) withholds: bool,
-    /// Whether root has allowed the change whatever it takes down.
+    /// Whether root has forced the change, even if it takes services down.
     pub(crate) is_overridden: bool,
     /// The affected services that were announced before the turn.
     pub(crate) services: Vec<AffectedService>,
 }
 
-/// A service that must return.
+/// A service that a change affects, and that must be announced again afterwards.
 #[derive(Clone, Debug)]
 pub(crate) struct AffectedService {
     pub(crate) key: String,
     /// Whether another instance can take its traffic.
     pub(crate) is_replaceable: bool,
-    /// False if its announcer is too old to be withheld, or if an earlier attempt has already withdrawn it.
+    /// Whether the turn can withdraw the service. False if its announcer is too old, or an earlier attempt has withdrawn it.
     pub(crate) can_withdraw: bool,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Observation {
     pub(crate) is_cluster_down: bool,
     /// Whether a key change has altered the rendered files since the turn began.
     pub(crate) has_newer_files: bool,
-    /// The affected services, by key. One that is left out has no announcer.
+    /// The statuses of the affected services, by key. Services without an announcer are absent.
     pub(crate) services: BTreeMap<String, ServiceStatus>,
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct ServiceStatus {
     pub(crate) announcement: Announcement,
     /// Whether the last write or removal of its key still waits for the stop delay or a follower.
     pub(crate) is_settling: bool,
-    /// A follower that has not applied that write or removal.
+    /// A follower hook that has not yet applied the last write or removal of the service's key.
     pub(crate) follower: Option<AwaitedFollower>,
     /// An id that differs for each start of the announcer. Announcers before 0.4.0 have none.
     pub(crate) run: Option<String>,
@@ -62,14 +62,14 @@ pub(crate) struct ServiceStatus {
     pub(crate) is_taken_over: bool,
 }
 
-/// The state of an announcer. Of two announcers of one key, the greater counts.
+/// The state of an announcer. If a key has several announcers, the greatest variant applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Announcement {
     #[default]
     NotRunning,
     Stopping,
     Announced,
-    /// Only a drain keeps the service out.
+    /// The service would be announced if the host were not drained.
     Drained,
     /// The service is starting, failing or withheld, as this text says.
     Absent(String),
@@ -82,7 +82,7 @@ pub(crate) enum Announcement {
 pub(crate) struct AwaitedFollower {
     /// A phrase such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether it is failing. Announcers report that only after the stop delay, and after all other followers have confirmed.
+    /// Whether the follower is failing. This is reported only after the stop delay, once all other followers have confirmed.
     pub(crate) is_failing: bool,
 }
 
@@ -101,15 +101,15 @@ pub(crate) enum UnitProgress {
     Unknown,
     Starting,
     Running,
-    /// It has stopped cleanly, and was not started again.
+    /// The unit has stopped cleanly, and was not started again.
     Stopped,
-    /// It has stopped with an error, and was not started again.
+    /// The unit has stopped with an error, and was not started again.
     Failed,
-    /// It was started and has then ended, even if systemd has restarted it since.
+    /// The unit was started and has then exited, even if systemd has restarted it since.
     Died,
 }
 
-/// The cause of a wait that counts towards no timeout.
+/// An external cause of waiting, which pauses the turn's timeouts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     Daemon,

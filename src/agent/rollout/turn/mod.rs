@@ -1,4 +1,4 @@
-//! The decisions within one change or rollback, which enforce rules 5 to 8. The time is a parameter.
+//! The state machine for one change or rollback. It enforces rules 5 to 8 of `docs/rollouts.md`, and does no I/O.
 //!
 //! ```text
 //! Withdrawing -> Replacing -> Command -> Verifying -> Returning
@@ -25,10 +25,10 @@ use crate::fleet::rollout::{ListedBlocker, Response, Verdict, to_service_keys};
 /// The pause between two runs of `verify`, and between two attempts to confirm the turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause between two runs of `verify` while the announcement waits for it.
+/// The shorter pause between runs of `verify` while the services are withheld until it passes.
 const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 
-/// The age at which the conditions of a turn are confirmed again during a withdrawal.
+/// The interval at which the cluster must reconfirm the turn while services are being withdrawn.
 const TERMS_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The time that a connected announcer gets to remove its key.
@@ -37,14 +37,15 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after an outage in which announcers and followers are still catching up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The longest wait that extends a command or a failing `verify`, or delays a rollback. The change itself may have cut
-/// the host off, and then only the rollback ends the outage.
+/// The maximum time for which waiting can pause the timeout of the command or `verify`, or delay a rollback.
+///
+/// A limit is needed because the change itself may have cut the host off, so that only a rollback ends the outage.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice a started service. It counts towards the hold.
+/// The time that an announcer normally takes to notice a started service. It counts towards [`TurnPlan::hold`].
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The time that a service gets after the hold, before newer files end the wait for it.
+/// The time after [`TurnPlan::hold`] for which a missing service is awaited even if a newer change is ready.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The longest wait for the services after a rollback that has passed `verify`.
@@ -54,17 +55,17 @@ const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnAction {
     Wait,
-    /// Ask for the turn again; then [`Turn::confirmed`].
+    /// Ask the cluster whether the turn is still granted, then call [`Turn::confirmed`].
     Confirm,
-    /// Replace or restore the files, before the next call.
+    /// Replace or restore the files before the next call to [`Turn::next`].
     Replace,
-    /// Start the command; then [`Turn::finished`]. A hook without one reports a success.
+    /// Start the command, and call [`Turn::finished`] when it ends. Report success if the hook has no command.
     RunCommand,
-    /// Start one run of `verify`; then [`Turn::finished`].
+    /// Start one run of `verify`, and call [`Turn::finished`] when it ends.
     Verify,
-    /// Terminate the command or `verify`, which has timed out; then [`Turn::finished`].
+    /// Terminate the command or `verify`, which has timed out. Then call [`Turn::finished`].
     Terminate,
-    /// Terminate a `verify` that still runs, and stop.
+    /// End the turn with this result, and terminate `verify` if it is still running.
     End(TurnEnd),
 }
 
@@ -76,7 +77,7 @@ pub(crate) enum TurnEnd {
     PassedWithout(String),
     /// Nothing was touched, for this reason. The change is tried again later.
     Postponed(String),
-    /// Newer files have ended the wait for the service.
+    /// A newer change arrived while the turn was waiting for the service to become healthy.
     Superseded,
     CommandFailed,
     VerifyFailed,
@@ -90,7 +91,7 @@ pub(crate) enum TurnEnd {
 pub(crate) enum Loss {
     #[error("the service of {0} has died after the command; see its log")]
     Died(String),
-    /// The key and the status of its announcer.
+    /// The service was not announced in time. The text has its key and its announcer's status.
     #[error("not announced again: {0}")]
     Missing(String),
 }
@@ -105,25 +106,25 @@ pub(crate) enum TurnPhase {
     Returning,
 }
 
-/// The command, the run of `verify` or the confirmation of the present phase.
+/// The state of the current phase's task: the command, a run of `verify`, or a confirmation request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
-    /// The next one may start at this time.
+    /// The task may start at this time.
     Due(Instant),
-    /// It has started when this much of the phase's time was spent.
+    /// The task is running. Holds the value of [`PhaseClock::spent`] at its start.
     Running(Duration),
     Succeeded,
     Failed,
 }
 
-/// The time of the present phase.
+/// The time that has elapsed in the current phase.
 #[derive(Debug, Default)]
 struct PhaseClock {
-    /// The part that counts towards its timeout.
+    /// The elapsed time that counts towards the phase's timeout.
     spent: Duration,
-    /// The rest.
+    /// The time for which the timeout was paused by an outage or a slow follower.
     waited: Duration,
-    /// The part that counts towards the hold.
+    /// The elapsed time that counts towards [`TurnPlan::hold`].
     held: Duration,
 }
 
@@ -135,7 +136,7 @@ pub(crate) struct Turn {
     phase: TurnPhase,
     task: Task,
     clock: PhaseClock,
-    /// The time of the last call.
+    /// The time passed to the last call of [`Turn::next`].
     now: Instant,
     confirmed_at: Instant,
     /// The reason why the cluster has not confirmed the turn.
@@ -143,7 +144,7 @@ pub(crate) struct Turn {
     delay: Option<Delay>,
     last_outage: Option<Instant>,
     has_verified: bool,
-    /// Whether the last run of `verify` began after the hold and the return.
+    /// Whether the latest run of `verify` is the final run, started after the hold time ended and the services came back.
     is_last_verify: bool,
 }
 
@@ -185,7 +186,7 @@ impl Turn {
         self.delay.as_ref()
     }
 
-    /// Returns whether the named services must not be announced anew. After a failure, that lasts into the next attempt.
+    /// Returns whether the hook's services must be kept from announcing themselves. This stays true if `verify` never passes.
     pub(crate) fn is_withholding(&self) -> bool {
         self.plan.withholds && !self.has_verified
     }
@@ -197,7 +198,7 @@ impl Turn {
             .collect()
     }
 
-    /// Returns whether a hold or a return follows `verify`.
+    /// Returns whether the turn continues after `verify` passes, to wait for the hold time or for services to come back.
     pub(crate) fn has_return(&self) -> bool {
         !self.plan.hold.is_zero() || !self.services.is_empty()
     }
@@ -208,7 +209,7 @@ impl Turn {
         self.decide(observed)
     }
 
-    /// Takes the result of the command or of `verify`.
+    /// Records the result of the command or of `verify`.
     pub(crate) fn finished(&mut self, is_success: bool) {
         self.task = if is_success {
             Task::Succeeded
@@ -217,7 +218,7 @@ impl Turn {
         };
     }
 
-    /// Takes the response to [`TurnAction::Confirm`], or none if the cluster did not respond.
+    /// Records the response to [`TurnAction::Confirm`], or none if the cluster did not respond.
     pub(crate) fn confirmed(&mut self, response: Option<&Response>, now: Instant) {
         self.task = Task::Due(now + REPEAT_PAUSE);
         let Some(response) = response else {
@@ -264,7 +265,7 @@ impl Turn {
         let elapsed = now.saturating_duration_since(self.now);
         self.now = now;
 
-        // A turn that affects no announced service needs nothing from the cluster.
+        // Ignore an outage if no announced service is affected, because the turn then needs nothing from the cluster.
         let outage = observed.find_outage();
         let is_outage = outage.is_some() && !self.services.is_empty();
         if is_outage {
@@ -289,7 +290,7 @@ impl Turn {
             }
         }
 
-        // Run the hold of withheld services with traffic, because some faults only show under load.
+        // Pause the hold time until withheld services are announced again, because some faults only show under load.
         let lacks_traffic = self.plan.withholds
             && self.clock.spent > FIRST_CHECK_DELAY
             && self.find_missing().is_some();
@@ -309,7 +310,7 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Limit the return too unless the hook names its services, because it may manage the firewall or the network.
+        // Also cap the pause in `Returning` for a hook that withholds no services, because it may have broken the network.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -371,7 +372,7 @@ impl Turn {
             return TurnAction::End(TurnEnd::Postponed(reason));
         }
 
-        // The other instances may have failed, or the rollout may have halted, since the turn was granted.
+        // Reconfirm the turn, because other instances may have failed or the rollout may have halted since it was granted.
         let are_terms_stale = self.now >= self.confirmed_at + TERMS_LIFETIME;
         if are_terms_stale && !self.plan.is_rollback && self.withdrawn().next().is_some() {
             return self.start(TurnAction::Confirm);
@@ -438,7 +439,7 @@ impl Turn {
             return self.begin_return();
         }
 
-        // Give `verify` one interval, because otherwise no files would ever pass while the keys keep changing.
+        // Let `verify` run briefly before a newer change supersedes it, or nothing would pass while the keys keep changing.
         if observed.has_newer_files && self.clock.spent + self.clock.waited >= REPEAT_PAUSE {
             return TurnAction::End(TurnEnd::Superseded);
         }
@@ -476,7 +477,7 @@ impl Turn {
 
     fn await_return(&mut self, observed: &Observation) -> TurnAction {
         if self.task == Task::Failed {
-            // `verify` may depend on the announcement, so it gets its timeout again after an outage.
+            // Restart verification after an outage instead of failing, because `verify` may depend on the announcement.
             if self.has_recent_outage() {
                 return self.continue_with(TurnPhase::Verifying, observed);
             }
@@ -511,7 +512,7 @@ impl Turn {
         }
     }
 
-    /// Returns the success that a last `verify` must confirm, or none while the hold or the return continues.
+    /// Evaluates the `Returning` phase. Returns `Ok(None)` to keep waiting, or a success that a final `verify` must confirm.
     fn judge_return(&self, observed: &Observation) -> Result<Option<TurnEnd>, TurnEnd> {
         if let Some(death) = self.find_death() {
             return Err(death);
@@ -529,7 +530,7 @@ impl Turn {
                 .iter()
                 .all(|service| service.rate_return() == ReturnProgress::Complete);
             let is_over = are_back && self.clock.held >= self.plan.hold;
-            return Ok(is_over.then_some(TurnEnd::Passed));
+            return Ok(if is_over { Some(TurnEnd::Passed) } else { None });
         };
         if self.is_clock_paused() {
             return Ok(None);
@@ -539,7 +540,11 @@ impl Turn {
         if self.is_judged_by_verify() {
             let is_over = overdue >= self.plan.verify_timeout.min(ROLLBACK_RETURN_MAX)
                 || observed.has_newer_files && overdue >= RETURN_GRACE;
-            Ok(is_over.then_some(TurnEnd::PassedWithout(missing)))
+            Ok(if is_over {
+                Some(TurnEnd::PassedWithout(missing))
+            } else {
+                None
+            })
         } else if overdue >= self.plan.verify_timeout {
             Err(TurnEnd::NotBack(Loss::Missing(missing)))
         } else if observed.has_newer_files && overdue >= RETURN_GRACE {
@@ -549,7 +554,9 @@ impl Turn {
         }
     }
 
-    /// Returns whether a missing service is no failure. Repeating a rollback that passes `verify` would not bring it back.
+    /// Returns whether `verify` alone decides the result, even if a service is missing.
+    ///
+    /// This applies to rollbacks, because repeating a verified rollback would not bring the service back.
     fn is_judged_by_verify(&self) -> bool {
         self.plan.is_rollback && self.plan.has_verify
     }

@@ -7,7 +7,7 @@ use super::TurnPhase;
 use super::inputs::{AffectedService, Announcement, ServiceStatus, StopRequest, UnitProgress};
 use crate::fleet::rollout::coordinator::rules::Rule;
 
-/// The time after which an announcer counts as staying stopped. It exceeds `RestartSec` of the unit.
+/// The time after which a stopped announcer is no longer expected to restart. It exceeds the unit's `RestartSec`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
 /// The time that a signal from the command may take to show in the announcer's status.
@@ -21,25 +21,25 @@ const TAKEOVER_GRACE: Duration = Duration::from_secs(15);
 pub(super) struct TrackedService {
     pub(super) planned: AffectedService,
     pub(super) status: ServiceStatus,
-    /// The runs of its announcer that were seen. The status of a killed one can reappear beside that of its successor.
+    /// All announcer run ids seen so far. A set is needed, because a killed announcer's status can reappear later.
     runs: BTreeSet<String>,
     /// Whether an announcer has started since the command began.
     has_started: bool,
     /// The time for which its announcer has been seen running after the command.
     running_for: Duration,
     stopped_for: Duration,
-    /// The time since it died. A restart does not clear it, so that a crash loop fails too.
+    /// The time since the service died. A restart does not reset it, so that a crash loop also fails the turn.
     dead_for: Option<Duration>,
 }
 
-/// The progress of a service's return.
+/// A service's progress towards being announced again after a change.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ReturnProgress {
-    /// It is back, or need not return.
+    /// The service is announced again, or is not expected back.
     Complete,
-    /// It is in a state that ends by itself, so no timeout applies.
+    /// The service is in a transient state that ends by itself, so no timeout applies.
     Settling,
-    /// It is not back, and has this status.
+    /// The service is not announced, and has this status.
     Missing(String),
 }
 
@@ -59,7 +59,7 @@ impl TrackedService {
         }
     }
 
-    /// Records the latest status. `elapsed` is the time since the previous one, without waits.
+    /// Records the latest status. `elapsed` is the time since the previous update, excluding time when timeouts were paused.
     pub(super) fn update(&mut self, status: ServiceStatus, phase: TurnPhase, elapsed: Duration) {
         let previous = std::mem::replace(&mut self.status, status);
         self.runs.extend(previous.run.clone());
@@ -95,21 +95,21 @@ impl TrackedService {
         }
     }
 
-    /// Returns whether the latest status shows an end that nobody has requested.
+    /// Returns whether the latest status shows that the service has exited without a stop request.
     fn is_dying(&self, phase: TurnPhase, was_replaced: bool) -> bool {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // A request that the previous announcer saw came before the start, so it does not explain this end.
+            // Accept a stop request only from a newly started announcer, because an older request predates the unit's start.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
-            // A unit also fails if its process exits with an error during a requested stop.
+            // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // systemd forgets the start of a unit that has exited cleanly, but the announcer saw the restart.
+            // Count a stopped unit as dead if the announcer saw a restart, because systemd forgets the start after a clean exit.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // The announcer is the only evidence, and it may have restarted alone. Let `verify` decide first.
+            // Wait until `verify` has passed, because the only evidence is the announcer, which may have restarted on its own.
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();
@@ -118,7 +118,7 @@ impl TrackedService {
         }
     }
 
-    /// Returns whether it has died, and no takeover can excuse that any more.
+    /// Returns whether the service has died, and no other host has taken it over or is still expected to.
     pub(super) fn is_lost(&self, timeout: Duration) -> bool {
         let Some(dead_for) = self.dead_for else {
             return false;
@@ -129,7 +129,7 @@ impl TrackedService {
         !self.status.is_taken_over && !may_be_taken_over
     }
 
-    /// Returns whether its key may still exist.
+    /// Returns whether the service's key may still exist.
     pub(super) fn may_be_announced(&self) -> bool {
         matches!(
             self.status.announcement,
@@ -173,7 +173,7 @@ impl TrackedService {
         match self.status.stop {
             Some(StopRequest::Stop) => true,
             Some(StopRequest::Restart) => false,
-            // Without a confirmation from systemd, attribute a stop to the command only if the two coincide.
+            // Without confirmation from systemd, treat a stop as deliberate only if it came right after the command.
             None => !self.has_started && self.running_for <= SIGNAL_DELAY,
         }
     }

@@ -20,23 +20,23 @@ pub(crate) struct AnnouncerFacts {
     /// An id that differs for each start of the announcer.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) run: String,
-    /// The systemd unit that it is bound to.
+    /// The systemd unit that the announcer is bound to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unit: Option<String>,
     /// The longest time between the ends of two checks. It is zero without a check.
     pub(crate) check_period_ms: u64,
-    /// Its setting `redundant`.
+    /// The announcer's `redundant` setting: whether other instances can replace this instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) redundant: Option<bool>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_ephemeral: bool,
-    /// Whether its last check has failed, even if it still keeps its key.
+    /// Whether the last health check failed, even if the key is still announced.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_failed_check: bool,
-    /// The cause of its stop. The daemon keeps it after the process has ended.
+    /// The reason why the announcer stopped. The daemon keeps it after the process has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stop: Option<StopCause>,
-    /// A follower that has not applied its last write or removal.
+    /// A follower hook that has not yet applied the last write or removal of the announced key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<PendingFollower>,
 }
@@ -60,20 +60,20 @@ pub(crate) enum StopCause {
 pub(crate) struct PendingFollower {
     pub(crate) host: String,
     pub(crate) hook: String,
-    /// Whether it cannot apply changes at present.
+    /// Whether the hook is currently unable to apply changes.
     pub(crate) is_failing: bool,
 }
 
-/// The keys and the progress of a state hook that announcers wait for.
+/// The watched keys and the progress of a follower, which is a state hook that announcers wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct FollowerFacts {
     pub(crate) api: Api,
     pub(crate) keys: Vec<String>,
     pub(crate) recursive: bool,
-    /// The index or revision up to which all changes are in its files, and its command and `verify` have passed.
+    /// The index or revision up to which the hook has rendered all changes, and its command and `verify` have passed.
     pub(crate) applied: u64,
-    /// Whether it cannot apply changes at present.
+    /// Whether the hook is currently unable to apply changes.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_failing: bool,
 }
@@ -93,7 +93,7 @@ pub(crate) struct FollowerQuery {
 pub(crate) struct FollowerProgress {
     /// The followers that have not applied the change, the failing ones first.
     pub(crate) pending: Vec<PendingFollower>,
-    /// Whether the member may lack the reports of further followers.
+    /// Whether the responding member may be missing host reports, so that `pending` may be incomplete.
     pub(crate) lacks_reports: bool,
 }
 
@@ -132,7 +132,7 @@ impl FollowerFacts {
     }
 }
 
-/// Limits the reasons in a hook's progress.
+/// Truncates and sanitizes the error texts in a hook's progress.
 pub(super) fn bound_progress(progress: &mut HookProgress) {
     let reason = progress.failure.as_mut().map(|failure| &mut failure.reason);
     for text in progress.inability.iter_mut().chain(reason) {
@@ -146,7 +146,7 @@ impl FollowerProgress {
         !self.lacks_reports && self.pending.is_empty()
     }
 
-    /// Returns whether every follower has applied the change or is failing, which completes a return.
+    /// Returns whether every follower has applied the change or is failing, which suffices for a new announcement.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

@@ -10,18 +10,18 @@ use crate::fleet::rollout::OUTPUT_BYTES_MAX;
 /// The largest length of the journal lines of one failure.
 pub(crate) const JOURNAL_BYTES_MAX: usize = 4096;
 
-/// The last failure of a hook. It outlasts the repair, because people look for the cause afterwards.
+/// The last failure of a hook. It is kept after the hook recovers, so that operators can still look up the cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct StepFailure {
     pub(crate) step: String,
     pub(crate) reason: String,
-    /// Seconds since 1970.
+    /// The time of the failure, in seconds since 1970.
     pub(crate) time: u64,
-    /// The index or revision of the keys.
+    /// The index or revision of the keys that the hook was applying.
     pub(crate) index: u64,
     pub(crate) api: Api,
-    /// The keys that the hook had then, which decide who may read the output.
+    /// The keys that the hook watched when it failed. Access to them decides who may read the output.
     pub(crate) keys: Vec<String>,
     pub(crate) output: StepOutput,
 }
@@ -41,7 +41,7 @@ pub(crate) struct ListedFailure {
 }
 
 impl StepFailure {
-    /// Limits the texts. The keys stay whole, because a shortened one could widen the audience.
+    /// Truncates the texts. The keys stay whole, because a truncated key could let more users read the output.
     pub(super) fn bound(&mut self) {
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);

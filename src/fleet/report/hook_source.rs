@@ -11,11 +11,11 @@ const INCOMPLETE: &str = "incomplete";
 /// The largest number of rejected hooks in a report.
 const REJECTED_MAX: usize = 16;
 
-/// The largest length of a key or a prefix. It is that of a v2 key, because a shortened key would match no change.
+/// The maximum length of a key or prefix. It equals the v2 key limit, because a truncated key would match no change.
 pub(super) const KEY_BYTES_MAX: usize = 4096;
 
 impl HookSource {
-    /// Returns the item that stands beside the hooks of its host.
+    /// Converts this state into a report item, which is listed among the host's hooks.
     pub(crate) fn into_item(self) -> Item {
         let worst = self.rejected.iter().map(RejectedHook::level).max();
         let (state, level) = match worst {
@@ -44,7 +44,7 @@ impl HookSource {
         })
     }
 
-    /// Limits the texts. Keeps the latest failures, because the outcome of a change may depend on them.
+    /// Truncates the texts and the list of rejections. Keeps the latest failures, because a change's outcome may depend on them.
     pub(super) fn bound(&mut self) {
         self.rejected
             .sort_by_key(|hook| Reverse((hook.level(), hook.index)));
@@ -64,7 +64,7 @@ impl HookSource {
 }
 
 impl Item {
-    /// Describes an item that is not healthy. Each rejected hook is a fault of its own.
+    /// Describes the faults of an unhealthy item. A `hooks-from` item yields one fault per rejected hook.
     pub(super) fn list_faults(&self) -> Vec<(Level, String)> {
         match &self.hooks_from {
             Some(source) if self.state == INCOMPLETE => source.list_rejections().collect(),

@@ -14,10 +14,10 @@ pub(crate) struct TemplateInputs {
     pub(crate) api: Api,
     pub(crate) keys: Vec<String>,
     pub(crate) is_recursive: bool,
-    /// The keys of the variables, with a literal `${host}`.
+    /// The keys that hold template variables, with `${host}` left unexpanded.
     pub(crate) vars: Vec<String>,
     pub(crate) is_strict: bool,
-    /// The templates that are keys. Only the host has the others.
+    /// The templates that are stored in keys. Templates in local files are not reported.
     pub(crate) templates: Vec<StoredTemplate>,
     /// Whether the hook sets environment variables, which a template may read.
     pub(crate) has_environment: bool,
@@ -44,6 +44,6 @@ pub(crate) struct RenderingHook {
 pub(crate) struct RenderingHost {
     pub(crate) name: String,
     pub(crate) address: Option<String>,
-    /// The warnings of its last rendering.
+    /// The warnings from the last time that this host rendered the hook's templates.
     pub(crate) warnings: Vec<String>,
 }

@@ -1,5 +1,7 @@
-//! The running daemons of hosts. Copies of a disk share a name, a key and a machine id, so only a number that a daemon draws at
-//! its start tells them apart; and only the time tells a copy from a restart.
+//! Tracks the running daemon processes of each host, to detect cloned hosts.
+//!
+//! Clones of a disk share a name, a key and a machine id, so each daemon picks a random id at startup. Only timing
+//! distinguishes a clone from a restart: clones run at the same time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,10 +14,10 @@ use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 /// The header with the [`Instance`] in the reports of a worker or standby, and in the requests about its own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 
-/// The time by which the last request of a daemon may arrive after the start of the next one.
+/// The allowance for a daemon's last request to arrive after its successor has started.
 const LATENCY: Duration = Duration::from_secs(1);
 
-/// The largest number of instances of one host. A further one displaces the one that has been silent longest.
+/// The maximum number of instances per host. At the limit, the least recently seen instance is evicted.
 const INSTANCES_MAX: usize = 256;
 
 /// One run of a daemon.
@@ -25,14 +27,14 @@ pub(crate) struct Instance {
     pub(crate) uptime: Duration,
 }
 
-/// The instances that one member knows of, by host and id. Beyond [`HOSTS_MAX`], a host displaces another.
+/// The daemon instances that a member has seen, by host and id. At [`HOSTS_MAX`] hosts, a new host evicts another.
 #[derive(Default)]
 pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// No member has heard it, and this one has looked for it since then.
+    /// No member has heard from the instance. Holds the time at which this member first looked for it.
     Missed(Instant),
 }
 
@@ -41,8 +43,11 @@ impl Instance {
     pub(crate) fn own() -> Self {
         static OWN: LazyLock<(u64, Instant)> =
             LazyLock::new(|| (RandomState::new().hash_one(()), Instant::now()));
-        let (id, uptime) = (OWN.0, OWN.1.elapsed());
-        Self { id, uptime }
+        let (id, started_at) = *OWN;
+        Self {
+            id,
+            uptime: started_at.elapsed(),
+        }
     }
 
     /// Parses the value of [`INSTANCE_HEADER`].
@@ -83,7 +88,7 @@ impl Sightings {
         }
     }
 
-    /// Returns whether an instance has been silent since before the start of another one with this uptime.
+    /// Returns whether instance `id` has been silent for both [`SILENCE`] and about `uptime`, the age of its presumed successor.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,
@@ -109,11 +114,13 @@ impl Sightings {
         if self.0.len() >= HOSTS_MAX && !self.0.contains_key(host) {
             self.0.pop_last();
         }
+
         let instances = self.0.entry(host.to_owned()).or_default();
         if instances.len() >= INSTANCES_MAX && !instances.contains_key(&id) {
-            let oldest = instances.values().map(|one| one.time()).min();
-            instances.retain(|_, one| Some(one.time()) != oldest);
+            let oldest = instances.values().map(|sighting| sighting.time()).min();
+            instances.retain(|_, sighting| Some(sighting.time()) != oldest);
         }
+
         instances.entry(id).or_insert(Sighting::Missed(now))
     }
 }

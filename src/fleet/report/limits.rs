@@ -21,7 +21,7 @@ impl Items {
         }
     }
 
-    /// Frees up to `excess` bytes in the parts of hooks that no decision depends on, so that those cannot displace items.
+    /// Tries to free `excess` bytes by removing informational details of hooks, so that fewer whole items must be dropped.
     fn drop_extras(&mut self, mut excess: usize) {
         let mut shrink = |hook: &mut Item, remove: fn(&mut Item)| {
             if excess > 0 {
@@ -72,7 +72,9 @@ impl Items {
     }
 }
 
-/// Returns an item's claim to room in a full report. The coordinator depends on announcers and state hooks even while they are healthy.
+/// Returns an item's priority for staying in an oversized report.
+///
+/// Healthy announcers and state hooks rank as warnings, because the rollout coordinator depends on them.
 fn rank(item: &Item) -> Level {
     if item.hooks_from.is_some() {
         Level::Problem

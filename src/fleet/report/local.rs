@@ -8,7 +8,7 @@ use super::{DEAD, Item, Items, Level, NAME_BYTES_MAX, NOT_RUNNING, Push, clean};
 /// The time for which the hooks and services of an ended process stay listed.
 const RETENTION: Duration = Duration::from_secs(3600);
 
-/// The largest number of processes. A further one displaces the one that expires first.
+/// The maximum number of tracked processes. At the limit, the process whose status expires first is evicted.
 const SOURCES_MAX: usize = 1024;
 
 /// The last push of each process, with the time at which it expires.
@@ -22,45 +22,49 @@ impl Statuses {
         push.ttl > 0 && known.is_some_and(|(expiry, items)| now < *expiry && *items == push.items)
     }
 
-    /// Replaces the items of a process. They also replace those of its predecessors.
+    /// Replaces the items of a process, and removes matching items that earlier processes have left behind.
     pub(super) fn push(&mut self, mut push: Push, now: Instant) {
         clean(&mut push.source, NAME_BYTES_MAX);
         push.items.bound();
+
         let new = &push.items;
-        let has_name = |list: &[Item], old: &Item| list.iter().any(|one| one.name == old.name);
+        let has_name = |list: &[Item], old: &Item| list.iter().any(|item| item.name == old.name);
         self.0.remove(&push.source);
         self.0.retain(|_, (expiry, old)| {
-            // A hook runs only once on a host, while two announcers of one key may overlap.
+            // Replace a hook at once, but a service only after it expires, because two announcers of one key may overlap.
             old.hooks.retain(|old| !has_name(&new.hooks, old));
             if *expiry <= now {
                 old.services
-                    .retain(|old| new.services.iter().all(|one| one.key != old.key));
+                    .retain(|old| new.services.iter().all(|service| service.key != old.key));
                 old.locks.clear();
                 old.omitted = 0;
             }
             *old != Items::default() && now < *expiry + RETENTION
         });
+
         if self.0.len() >= SOURCES_MAX {
             let first = self.0.iter().min_by_key(|(_, (expiry, _))| *expiry);
             if let Some(source) = first.map(|(source, _)| source.clone()) {
                 self.0.remove(&source);
             }
         }
+
         let expiry = now + Duration::from_secs(push.ttl.into());
         self.0.insert(push.source, (expiry, push.items));
     }
 
-    /// Returns the items of all processes, by name.
+    /// Returns the items of all processes, sorted by name.
     pub(super) fn collect(&self, now: Instant) -> Items {
-        let mut all = Items::default();
+        let mut merged = Items::default();
         for (expiry, items) in self.0.values() {
             if now >= *expiry + RETENTION {
                 continue;
             }
+
             let mut items = items.clone();
             if now >= *expiry {
                 items.locks.clear();
-                // A process that is stopped reports that as the last state of its hooks.
+                // Mark the hooks as dead unless they reported "not running", which a cleanly stopped process does.
                 for hook in (items.hooks.iter_mut()).filter(|hook| hook.state != NOT_RUNNING) {
                     hook.outdate(DEAD, Level::Problem);
                 }
@@ -69,14 +73,16 @@ impl Statuses {
                 }
                 items.backups.iter_mut().for_each(Item::doubt);
             }
-            all.omitted = all.omitted.saturating_add(items.omitted);
-            for (list, more) in all.lists_mut().into_iter().zip(items.lists_mut()) {
+
+            merged.omitted = merged.omitted.saturating_add(items.omitted);
+            for (list, more) in merged.lists_mut().into_iter().zip(items.lists_mut()) {
                 list.append(more);
             }
         }
-        for list in all.lists_mut() {
-            list.sort_by(|one, other| one.name.cmp(&other.name));
+
+        for list in merged.lists_mut() {
+            list.sort_by(|left, right| left.name.cmp(&right.name));
         }
-        all
+        merged
     }
 }

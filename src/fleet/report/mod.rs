@@ -33,10 +33,10 @@ pub(crate) use crate::fleet::hook_keys::HookSource;
 pub(crate) use crate::fleet::rollout::StepOutput;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The path of the view, and of the report of a worker or standby.
+/// The endpoint that serves the view of all hosts, and that receives the reports of workers and standbys.
 pub(crate) const FLEET_PATH: &str = "/v2/fleet";
 
-/// The path of the keys that hooks use as templates.
+/// The endpoint that lists the keys that hooks use as templates.
 pub(crate) const TEMPLATES_PATH: &str = "/v2/fleet/templates";
 
 /// The path at which an announcer waits for the followers of its key.
@@ -53,7 +53,7 @@ pub(crate) const OWN_REPORT_PATH: &str = "/v2/local/report";
 /// The header with the [`Heartbeat`] in a worker's poll, and with the member's response to it.
 pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 
-/// The responses to a heartbeat. Any other one is the reason for a refusal.
+/// The responses to a heartbeat: the member has the report, or needs it. Any other response is the reason for a refusal.
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
@@ -65,24 +65,28 @@ pub(crate) const WITHDRAWN: &str = "withdrawn for a turn";
 pub(crate) const STOPPING: &str = "stopping";
 pub(crate) const HOLDING: &str = "holding";
 
-/// The states of an item whose process was stopped, and of a hook whose process has ended otherwise.
+/// The state of an item whose process was stopped.
 pub(crate) const NOT_RUNNING: &str = "not running";
+
+/// The state of a hook whose process has ended without a clean stop.
 pub(crate) const DEAD: &str = "dead";
 
 /// The state of a hook that has nothing to do.
 pub(crate) const UP_TO_DATE: &str = "up to date";
 
-/// The state of an item that nobody confirms.
+/// The state of an item whose process or host has not reported recently.
 pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The largest length of the items of one host, as JSON.
 pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 
-/// The largest lengths of a name or key, and of a detail.
+/// The maximum length of a name or key in a report.
 const NAME_BYTES_MAX: usize = 253;
+
+/// The maximum length of an item's detail text.
 const DETAIL_BYTES_MAX: usize = 400;
 
-/// The largest number of refused hosts in a report. A further one displaces the one that was refused longest ago.
+/// The maximum number of refused hosts in a report. At the limit, the oldest refusal is evicted.
 const REFUSED_MAX: usize = 16;
 
 /// The severity of a state.
@@ -109,13 +113,13 @@ pub(crate) struct Item {
     /// The index up to which a hook has handled changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<u64>,
-    /// The label of the key that holds a hook. A local hook has none.
+    /// The key that stores this hook, qualified by its keyspace. `None` for a local hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
-    /// The details of the item that stands for the host's `hooks-from`.
+    /// The state of loading hooks from keys. Set only on the `hooks-from` item.
     #[serde(default, rename = "hooksFrom", skip_serializing_if = "Option::is_none")]
     pub(crate) hooks_from: Option<HookSource>,
-    /// The labels of the keys that hold the templates of a hook.
+    /// The keys that store a hook's templates, each qualified by its keyspace.
     #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
     /// The inputs of a hook's templates. Agents and daemons before 0.4.0 omit them.
@@ -206,7 +210,7 @@ pub(crate) struct Report {
     pub(crate) version: String,
     /// The start of the daemon, in milliseconds since 1970. It tells two daemons with one name apart.
     pub(crate) started: i64,
-    /// The id of its [`instance::Instance`], which tells apart daemons that started in the same millisecond.
+    /// The daemon's [`instance::Instance`] id, which distinguishes daemons that started in the same millisecond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) instance: Option<u64>,
     /// The digest of the machine id, by which locksmith holds the reboot lock.
@@ -215,7 +219,7 @@ pub(crate) struct Report {
     /// Whether the daemon has started so recently that statuses may still be missing.
     #[serde(default)]
     pub(crate) is_starting: bool,
-    /// The first expiry of its certificates, in seconds since 1970.
+    /// The earliest expiry among the host's certificates, in seconds since 1970.
     pub(crate) certificate_expiry: Option<i64>,
     /// The reason for which this member has just refused the report of another host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -227,7 +231,7 @@ pub(crate) struct Report {
     pub(crate) items: Items,
 }
 
-/// A host that a member refuses: a worker for its enrolment, or a standby for its name.
+/// A worker whose enrolment a member has refused, or a standby that was refused because of its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RefusedHost {
     pub(crate) name: String,
@@ -236,7 +240,7 @@ pub(crate) struct RefusedHost {
     pub(crate) reason: String,
 }
 
-/// A worker's statement that it runs, and that its report has this digest.
+/// A worker's liveness message, with the digest of its current report.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
     pub(crate) name: String,
@@ -296,7 +300,7 @@ impl Item {
         }
     }
 
-    /// Replaces a state that nobody confirms any more, and keeps it as the detail.
+    /// Replaces a stale state with `state`, and moves the last reported state into the detail text.
     fn outdate(&mut self, state: &str, level: Level) {
         if self.state != state {
             self.detail = format!("last reported: {}", self.describe());
@@ -338,14 +342,14 @@ impl Item {
         self.notices.bound();
     }
 
-    /// Makes the state unknown. A problem remains one until its source reports again.
+    /// Marks the state as unknown, and raises the level to at least a warning. A problem keeps its level.
     fn doubt(&mut self) {
         self.outdate(UNKNOWN, self.level.max(Level::Warning));
     }
 }
 
 impl Items {
-    /// Returns the state of the host's `hooks-from`. A hook service that has ended is a fault.
+    /// Returns the state of the host's `hooks-from`, with `fault` set if the hook service is not running.
     pub(crate) fn find_hook_source(&self) -> Option<HookSource> {
         self.hooks.iter().find_map(|item| {
             let mut source = item.hooks_from.clone()?;
@@ -365,10 +369,11 @@ impl Items {
         ]
     }
 
-    /// Adds the `earlier` items that were not pushed again as unknown, and removes the others from `earlier`.
+    /// Adds the `earlier` items that are missing from `self`, marked as unknown. Only those items remain in `earlier`.
     fn inherit(&mut self, earlier: &mut Self) {
-        // A lock may end at any time.
+        // Do not carry locks over, because they may have been released at any time.
         earlier.locks.clear();
+
         for (list, missing) in self.lists_mut().into_iter().zip(earlier.lists_mut()) {
             missing
                 .retain(|old| !(list.iter()).any(|new| new.name == old.name && new.key == old.key));
@@ -392,6 +397,7 @@ impl Report {
         for text in optional.chain(&mut self.refusal).chain([&mut self.version]) {
             clean(text, NAME_BYTES_MAX);
         }
+
         self.refused.truncate(if self.role == Role::Member {
             REFUSED_MAX
         } else {
@@ -401,14 +407,16 @@ impl Report {
             clean(&mut host.name, NAME_BYTES_MAX);
             clean(&mut host.reason, DETAIL_BYTES_MAX);
         }
+
         self.items.bound();
     }
 
-    /// Keeps the items from before a restart as unknown while they may still be pushed, so that no fault vanishes.
+    /// Carries items over from `earlier` as unknown while the daemon is starting, so that a restart does not hide faults.
     fn inherit(&mut self, earlier: &Self) {
         if !self.is_starting || earlier.started > self.started {
             return;
         }
+
         let mut missing = earlier.items.clone();
         if earlier.started == self.started {
             for list in missing.lists_mut() {
@@ -449,7 +457,7 @@ pub(crate) fn digest_machine_id(id: &str) -> u64 {
     digest(format!("oxetcd machine {}", id.trim()).as_bytes())
 }
 
-/// Encodes one of the types of this module, which cannot fail.
+/// Serializes a value as JSON. Serialization cannot fail for the types of this module.
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The findings of a hook that leave its state as it is: warnings of its templates, and files that other programs have changed.
+//! Warnings that do not affect a hook's state: template warnings, and files that other programs have changed.
 
 use std::ops::Not;
 
@@ -20,7 +20,7 @@ pub(crate) struct Notices {
     /// The warnings of the last rendering.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
-    /// The last foreign change of each file.
+    /// The last change that another program made to each rendered file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) drift: Vec<Drift>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Notices {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Drift {
     pub(crate) path: String,
-    /// Seconds since 1970.
+    /// The time of the change, in seconds since 1970.
     pub(crate) time: u64,
     /// Whether the hook has written the file again since.
     #[serde(default, skip_serializing_if = "Not::not")]

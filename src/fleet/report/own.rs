@@ -13,16 +13,16 @@ use super::{
 };
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time after the start in which every source pushes its status; `etcd-report.timer` takes up to 35 s.
+/// The time after startup within which every local process pushes its status. `etcd-report.timer` takes up to 35 s.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The version of [`Summary`].
 const FORMAT: u32 = 1;
 
-/// The source of this host's report. It outlasts the changes between member and standby.
+/// The builder of this host's report. It persists when the daemon switches between member and standby.
 pub(crate) struct Reporter {
     state: Mutex<ReporterState>,
-    /// Returns the first expiry of the certificates in use.
+    /// A function that returns the earliest expiry of the certificates in use.
     find_expiry: Box<dyn Fn() -> Option<i64> + Send + Sync>,
     created: Instant,
 }
@@ -31,7 +31,7 @@ struct ReporterState {
     /// The report without items.
     report: Report,
     statuses: Statuses,
-    /// The items from before the start that were not pushed since.
+    /// The items from the daemon's previous run that have not been pushed again yet.
     earlier: Items,
     /// The time and the reason of the last refusal of another host's report.
     refusal: Option<(Instant, String)>,
@@ -41,7 +41,7 @@ struct ReporterState {
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
 }
 
-/// The items that a member keeps for its next start. Other hosts need none, since the members keep their reports.
+/// The items that a member persists across restarts. Other hosts do not need this, because the members keep their reports.
 #[derive(Serialize, Deserialize)]
 struct Summary {
     format: u32,
@@ -71,7 +71,8 @@ impl Reporter {
     /// Sets the name and the role that the cluster knows this host by.
     pub(crate) fn identify(&self, name: &str, role: Role) {
         let report = &mut self.state().report;
-        (report.name, report.role) = (name.to_owned(), role);
+        report.name = name.to_owned();
+        report.role = role;
     }
 
     /// Replaces the items of one process.
@@ -86,7 +87,7 @@ impl Reporter {
         }
     }
 
-    /// Calls a function after each push that changes the report, until it returns false. It must not use this reporter.
+    /// Calls `listener` after each push that changes the report, until it returns false. `listener` must not use this reporter.
     pub(crate) fn add_listener(&self, listener: impl Fn() -> bool + Send + 'static) {
         self.state().listeners.push(Box::new(listener));
     }
@@ -96,11 +97,12 @@ impl Reporter {
         self.state().refusal = Some((Instant::now(), reason));
     }
 
-    /// Records that this member has refused the host with this id or, with none, has accepted it.
+    /// Records that this member has refused the host `id`. Passing `None` clears the refusal.
     pub(crate) fn set_refused(&self, id: u64, host: Option<RefusedHost>) {
         let refused = &mut self.state().refused;
         refused.remove(&id);
         refused.extend(host.map(|host| (id, (Instant::now(), host))));
+
         if refused.len() > REFUSED_MAX {
             let oldest = refused.values().map(|(time, _)| *time).min();
             refused.retain(|_, (time, _)| Some(*time) != oldest);
@@ -111,10 +113,18 @@ impl Reporter {
     pub(crate) fn report(&self) -> Report {
         let certificate_expiry = (self.find_expiry)();
         let state = &mut *self.state();
-        state.refusal.take_if(|(time, _)| time.elapsed() >= SILENCE);
+
+        let is_refusal_stale = state
+            .refusal
+            .as_ref()
+            .is_some_and(|(time, _)| time.elapsed() >= SILENCE);
+        if is_refusal_stale {
+            state.refusal = None;
+        }
         state
             .refused
             .retain(|_, (time, _)| time.elapsed() < SILENCE);
+
         let mut report = Report {
             refused: state
                 .refused
@@ -130,11 +140,12 @@ impl Reporter {
         if report.is_starting {
             report.items.inherit(&mut state.earlier);
         }
+
         report.bound();
         report
     }
 
-    /// Reports the items of an earlier run as unknown while they may still be pushed. Ignores another format.
+    /// Loads the items of the previous run, which are reported as unknown during startup. Ignores an unknown format.
     pub(crate) fn restore(&self, json: &[u8]) {
         if let Ok(Summary {
             format: FORMAT,

@@ -1,6 +1,6 @@
 //! The reports that one member knows: from the hosts that poll it, and from the other members.
 //!
-//! Of two entries for a name, the one that was heard later wins. Members exchange ages, so that no clock matters.
+//! The more recent entry for a name wins. Members exchange ages instead of timestamps, so their clocks need not agree.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -22,7 +22,7 @@ pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(super) const HOSTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
-/// The refusal of a report because of the limits.
+/// The error for a report that does not fit into the table.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
@@ -36,12 +36,12 @@ pub(crate) struct Table {
     count: usize,
 }
 
-/// A report with what a member knows about its arrival.
+/// A host's report, with its age and whether its sender was authenticated.
 pub(crate) struct HeardReport {
     pub(crate) report: Arc<Report>,
-    /// The time since its host last confirmed it.
+    /// The time since the host's last report or heartbeat.
     pub(crate) age: Duration,
-    /// Whether its sender has proven its name; none if a member before 0.4.0 has passed it on.
+    /// Whether the sender has authenticated under its name. `None` if a member before 0.4.0 relayed the report.
     pub(crate) is_proven: Option<bool>,
 }
 
@@ -67,10 +67,10 @@ pub(crate) struct SharedEntry {
     age: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     contested: Option<u64>,
-    /// The start of the daemon, as in its report.
+    /// The start time of the host's daemon, copied from [`Report::started`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     started: Option<i64>,
-    /// None for a host that was forgotten.
+    /// The digest of the report, or `None` for a host that was forgotten.
     digest: Option<u64>,
     #[serde(default, rename = "isProven", skip_serializing_if = "Option::is_none")]
     is_proven: Option<bool>,
@@ -88,11 +88,16 @@ impl HeardReport {
 impl Table {
     /// Records a heartbeat. Returns false if its report is not known.
     pub(crate) fn confirm(&mut self, heartbeat: &Heartbeat, is_proven: bool, now: Instant) -> bool {
-        let entry = self.entries.get_mut(&heartbeat.name);
-        let entry = entry.filter(|entry| {
-            entry.digest() == Some(heartbeat.digest) && entry.is_proven == Some(is_proven)
-        });
-        entry.map(|entry| entry.heard = now).is_some()
+        let Some(entry) = self.entries.get_mut(&heartbeat.name) else {
+            return false;
+        };
+
+        let is_known =
+            entry.digest() == Some(heartbeat.digest) && entry.is_proven == Some(is_proven);
+        if is_known {
+            entry.heard = now;
+        }
+        is_known
     }
 
     /// Stores a report that came from its host, with the uptime of its daemon if that is known.
@@ -105,18 +110,21 @@ impl Table {
         now: Instant,
     ) -> Result<(), Full> {
         let name = report.name.clone();
-        // After a restart only the later daemon reports. It seems to be the earlier one if the clock was set back.
+
+        // Flag a name conflict if a daemon that started later has reported during this daemon's uptime. Start times alone
+        // are not enough, because a restarted daemon looks older if the clock was set back.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Arc<Report>)| {
                 let instances = other.instance.zip(report.instance);
                 other.started > report.started
                     || other.started == report.started
-                        && instances.is_some_and(|(one, other)| one != other)
+                        && instances.is_some_and(|(stored, reported)| stored != reported)
             };
             now - entry.heard < overlap && entry.report.as_ref().is_some_and(is_later)
         });
-        let contested = is_contested.then_some(now);
+        let contested = if is_contested { Some(now) } else { None };
+
         self.insert(
             name.clone(),
             now,
@@ -148,7 +156,7 @@ impl Table {
         self.entries.values().filter_map(to_heard).collect()
     }
 
-    /// Returns whether a standby that has proven a name still reports under it.
+    /// Returns whether an authenticated standby is currently reporting under `name`.
     pub(crate) fn has_proven_standby(&self, name: &str, now: Instant) -> bool {
         self.entries.get(name).is_some_and(|entry| {
             let role = entry.report.as_ref().map(|(_, report)| report.role);
@@ -165,7 +173,9 @@ impl Table {
             .is_some_and(|entry| entry.is_contested(now))
     }
 
-    /// Returns whether a standby has reported under a name within this time. A member that was just removed becomes one.
+    /// Returns whether a standby has reported under `name` within the given time.
+    ///
+    /// A recently reporting member counts too, because a member that was just removed becomes a standby.
     pub(crate) fn has_standby(&self, name: &str, within: Duration, now: Instant) -> bool {
         self.entries.get(name).is_some_and(|entry| {
             match entry.report.as_ref().map(|(_, report)| report.role) {
@@ -176,7 +186,7 @@ impl Table {
         })
     }
 
-    /// Returns the services in a host's last report, and whether that is recent and complete.
+    /// Returns the services in a host's last report, and whether the report is recent and complete.
     pub(crate) fn list_services(
         &self,
         name: &str,
@@ -189,9 +199,9 @@ impl Table {
         Some((services, is_complete && now - entry.heard < SILENCE))
     }
 
-    /// Drops the report of a host, also at the members that ask this one.
+    /// Replaces a host's report with a tombstone, which propagates to the other members.
     pub(crate) fn forget(&mut self, name: &str, now: Instant) {
-        // It needs no room.
+        // Ignore the result, because a tombstone does not count towards the limits.
         let _ = self.insert(name.to_owned(), now, None, None, None);
     }
 
@@ -221,37 +231,49 @@ impl Table {
         })
     }
 
-    /// Merges the entry of another member, and returns its name if that needs its report. Its ages count from the time
-    /// at which it was `asked`, so that an entry never gets younger by passing between members.
+    /// Merges an entry from another member. Returns the host's name if its full report must be fetched.
+    ///
+    /// Ages count back from `asked`, the time of the request, so that an entry never gets younger by passing between members.
     pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
+        if !is_valid_name(&shared.name) {
+            return None;
+        }
+
         let to_time = |age| {
             let age = Some(Duration::from_millis(age)).filter(|age| *age < RETENTION);
             asked.checked_sub(age?)
         };
-        let mut heard = to_time(shared.age).filter(|_| is_valid_name(&shared.name))?;
+        let mut heard = to_time(shared.age)?;
         let contested = shared.contested.and_then(to_time);
-        if let Some(own) = self.entries.get_mut(&shared.name) {
-            // Another daemon has reported there between two reports of this one.
+
+        if let Some(local) = self.entries.get_mut(&shared.name) {
+            // Detect a cloned host: a different daemon reported to the other member between two reports of the known daemon.
             let is_copy = shared
                 .started
-                .is_some_and(|other| Some(other) != own.started())
-                && own.received.is_some_and(|received| received < heard)
-                && heard < own.heard;
-            own.contested = own.contested.max(contested).max(is_copy.then_some(heard));
+                .is_some_and(|other| Some(other) != local.started())
+                && local.received.is_some_and(|received| received < heard)
+                && heard < local.heard;
+            local.contested = local.contested.max(contested);
+            if is_copy {
+                local.contested = local.contested.max(Some(heard));
+            }
 
-            let is_same = own.digest() == shared.digest;
-            let completes_own = is_same && own.is_proven.is_none() && shared.is_proven.is_some();
-            if completes_own {
-                heard = heard.max(own.heard);
-            } else if is_same || own.heard >= heard {
-                own.heard = own.heard.max(heard);
+            let is_same = local.digest() == shared.digest;
+            let completes_local =
+                is_same && local.is_proven.is_none() && shared.is_proven.is_some();
+            if completes_local {
+                heard = heard.max(local.heard);
+            } else if is_same || local.heard >= heard {
+                local.heard = local.heard.max(heard);
                 return None;
             }
         }
+
         if shared.digest.is_some() && shared.report.is_none() {
             return Some(shared.name);
         }
-        // A host that does not fit is refused by the member that it polls too, sooner or later.
+
+        // Ignore a full table, because the member that the host polls will eventually refuse the report too.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None
@@ -269,21 +291,26 @@ impl Table {
         mut report: Option<(u64, Report)>,
         is_proven: Option<bool>,
     ) -> Result<(), Full> {
-        let (mut bytes, mut is_member) = (0, false);
+        let mut bytes = 0;
+        let mut is_member = false;
         let old = self.entries.get(&name);
         if let Some((_, report)) = &mut report {
             if let Some((_, earlier)) = old.and_then(|old| old.report.as_ref()) {
                 report.inherit(earlier);
             }
             report.bound();
-            (bytes, is_member) = (to_json(report).len(), report.role == Role::Member);
+            bytes = to_json(report).len();
+            is_member = report.role == Role::Member;
         }
+
         let total = self.bytes - old.map_or(0, |old| old.bytes) + bytes;
         let count = self.count - usize::from(old.and_then(Entry::digest).is_some())
             + usize::from(report.is_some());
-        if (total > BYTES_MAX.max(self.bytes) || count > HOSTS_MAX.max(self.count)) && !is_member {
+        let exceeds_limits = total > BYTES_MAX.max(self.bytes) || count > HOSTS_MAX.max(self.count);
+        if exceeds_limits && !is_member {
             return Err(Full);
         }
+
         let entry = Entry {
             heard,
             contested: contested.max(old.and_then(|old| old.contested)),
@@ -293,7 +320,8 @@ impl Table {
             bytes,
         };
         self.entries.insert(name, entry);
-        (self.bytes, self.count) = (total, count);
+        self.bytes = total;
+        self.count = count;
         Ok(())
     }
 }
@@ -313,7 +341,7 @@ impl Entry {
     }
 
     fn share(&self, name: &str, now: Instant) -> SharedEntry {
-        // Rounded up.
+        // Round the age up, so that an entry never gets younger by passing between members.
         let to_age =
             |time: Instant| u64::try_from((now - time).as_millis() + 1).unwrap_or(u64::MAX);
         SharedEntry {

@@ -16,21 +16,23 @@ use crate::plural::counted;
 
 const DAY: i64 = 24 * 3600;
 
-/// The times before the expiry of a certificate from which it is a warning, and a problem, in seconds.
+/// The remaining lifetime below which a certificate is reported as a warning, in seconds.
 const EXPIRY_WARNING: i64 = 30 * DAY;
+
+/// The remaining lifetime below which a certificate is reported as a problem, in seconds.
 const EXPIRY_PROBLEM: i64 = 7 * DAY;
 
-/// The largest length of a detail from the records. It has room for a reason and a whole command.
+/// The maximum length of a rollout's or reboot's detail text. It fits a reason and a complete suggested command.
 const RECORD_DETAIL_BYTES_MAX: usize = 2000;
 
 /// All hosts, as one member sees them.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct View {
-    /// The name of that member.
+    /// The name of the member that produced this view.
     pub(crate) member: String,
-    /// The members whose reports it could not get.
+    /// The members whose reports could not be fetched.
     pub(crate) unreached: Vec<String>,
-    /// The members, the standbys and the workers, each by name.
+    /// All hosts: members first, then standbys, then workers, each group sorted by name.
     pub(crate) hosts: Vec<Host>,
     #[serde(default, rename = "rebootHolders")]
     pub(crate) reboot_holders: Vec<RebootHolder>,
@@ -41,9 +43,9 @@ pub(crate) struct View {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RebootHolder {
     pub(crate) machine_id: String,
-    /// Its name, if that is known.
+    /// The holder's host name, if known.
     pub(crate) host: Option<String>,
-    /// None for locksmith's default group.
+    /// The locksmith group of the lock, or `None` for the default group.
     pub(crate) group: Option<String>,
     #[serde(skip)]
     pub(crate) is_worker: bool,
@@ -56,23 +58,23 @@ pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) state: Presence,
-    /// The level of its worst problem.
+    /// The severity of the host's worst problem.
     pub(crate) level: Level,
-    /// The seconds since its last report.
+    /// The number of seconds since the host's last report.
     pub(crate) seen: Option<u64>,
     pub(crate) hostname: Option<String>,
     pub(crate) address: Option<String>,
     pub(crate) version: Option<String>,
-    /// The first expiry of its certificates, in seconds since 1970.
+    /// The earliest expiry among the host's certificates, in seconds since 1970.
     pub(crate) certificate_expiry: Option<i64>,
     #[serde(flatten)]
     pub(crate) items: Items,
     pub(crate) enrolment: Option<Enrolment>,
     pub(crate) drain: Option<Drain>,
-    /// Its part in the rollouts that it has registered for.
+    /// The host's state in each rollout that it has registered for.
     pub(crate) rollouts: Vec<Item>,
     pub(crate) problems: Vec<Problem>,
-    /// The digest of its machine id.
+    /// The digest of the host's machine id.
     #[serde(skip)]
     machine: Option<u64>,
 }
@@ -86,18 +88,18 @@ pub(crate) enum Role {
     Learner,
     Standby,
     Worker,
-    /// The host is known only from a record.
+    /// The host has no report, and is known only from a record such as a drain or a rollout.
     Unknown,
 }
 
-/// The currency of what is known about a host.
+/// The reporting status of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Presence {
     Reporting,
     /// No recent report is known.
     Silent,
-    /// A member of a release without reports.
+    /// The host is a member whose release is too old to send reports.
     Unknown,
     Revoked,
 }
@@ -106,14 +108,14 @@ pub(crate) enum Presence {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Enrolment {
     pub(crate) role: String,
-    /// The id of its join token.
+    /// The id of the join token with which the worker enrolled.
     pub(crate) token: String,
 }
 
 /// The drains of a host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Drain {
-    /// The reasons of the operator and of a reboot.
+    /// The reasons for all of the host's drains, separated by semicolons.
     pub(crate) reason: String,
 }
 
@@ -139,19 +141,21 @@ pub(crate) enum Check {
     /// Several hosts have one name.
     Name,
     Enrolment,
-    /// The report itself, or a subject of a later release.
+    /// A problem with the report itself. Also the fallback for checks that a later release adds.
     #[serde(other)]
     Report,
 }
 
 impl View {
-    /// Returns the name of a holder: that in the lock, or else that of the only host with its machine id.
+    /// Returns a holder's host name. If the lock has no name, looks for a unique host with the holder's machine id.
     pub(crate) fn name_holder<'a>(&'a self, holder: &'a RebootHolder) -> Option<&'a str> {
         holder.host.as_deref().or_else(|| {
             let machine = Some(digest_machine_id(&holder.machine_id));
             let mut hosts = self.hosts.iter().filter(|host| host.machine == machine);
-            let only = hosts.next().filter(|_| hosts.next().is_none())?;
-            Some(only.name.as_str())
+            match (hosts.next(), hosts.next()) {
+                (Some(host), None) => Some(host.name.as_str()),
+                _ => None,
+            }
         })
     }
 
@@ -192,7 +196,7 @@ impl Presence {
 }
 
 impl Check {
-    /// The checks in the metrics. A refused enrolment is only a warning.
+    /// The checks that are exported as metrics. `Enrolment` is omitted, because it only produces warnings.
     pub(crate) const ALL: [Self; 9] = [
         Self::Silent,
         Self::Hook,
@@ -243,7 +247,7 @@ impl Host {
         }
     }
 
-    /// Returns its items and its rollouts, each with its kind.
+    /// Returns the host's items and rollouts, each with its kind.
     pub(crate) fn list_items(&self) -> impl Iterator<Item = (Check, &Item)> {
         let lists = [
             (Check::Hook, &self.items.hooks),
@@ -256,7 +260,7 @@ impl Host {
         lists.flat_map(|(kind, list)| list.iter().map(move |item| (kind, item)))
     }
 
-    /// Describes its items and rollouts that are not healthy.
+    /// Describes the host's unhealthy items and rollouts.
     pub(crate) fn list_faults(&self) -> impl Iterator<Item = Problem> {
         let bad = self
             .list_items()
@@ -272,7 +276,7 @@ impl Host {
         })
     }
 
-    /// Adds the problem of a member whose name an enrolled host has too.
+    /// Records the problem that an enrolled host has the same name as this member.
     pub(crate) fn note_enrolled_namesake(&mut self) {
         let text = format!(
             "an enrolled host has the name of this member, and gets no turns or drains; etcdctl host forget {} removes that host",
@@ -285,9 +289,10 @@ impl Host {
         let (level, check, what) = if host.role == super::Role::Standby {
             (Level::Problem, Check::Name, "the standby")
         } else {
-            // Anybody who reaches a port can cause that, and so does each reinstallation for a minute.
+            // Only warn, because anyone who can reach the port can cause a refused enrolment, as does a reinstall for a minute.
             (Level::Warning, Check::Enrolment, "the enrolment of")
         };
+
         let address = host.address.as_deref().unwrap_or("this host");
         let text = format!(
             "refuses {what} {} from {address}: {}",
@@ -301,6 +306,7 @@ impl Host {
         if self.state == Presence::Silent && age < SILENCE {
             self.state = Presence::Reporting;
         }
+
         self.seen = Some(age.as_secs());
         self.hostname.clone_from(&report.hostname);
         self.address = report.address.clone().or(self.address.take());
@@ -318,8 +324,11 @@ impl Host {
             let text = format!("refuses the report of a host: {reason}");
             self.add_problem(Level::Warning, Check::Report, text);
         }
-        for host in report.refused.iter().filter(|_| age < SILENCE) {
-            self.add_refused(host);
+
+        if age < SILENCE {
+            for host in &report.refused {
+                self.add_refused(host);
+            }
         }
         if entry.is_contested(now) {
             let text = "two daemons report under this name";
@@ -337,6 +346,7 @@ impl Host {
         if let Some(drain) = &mut self.drain {
             clean(&mut drain.reason, DETAIL_BYTES_MAX);
         }
+
         let mut records = Items {
             hooks: std::mem::take(&mut self.rollouts),
             ..Items::default()
@@ -344,6 +354,7 @@ impl Host {
         records.bound_with(RECORD_DETAIL_BYTES_MAX);
         self.rollouts = records.hooks;
         let omitted = self.items.omitted.saturating_add(records.omitted);
+
         self.diagnose_state();
         let is_current = self.state == Presence::Reporting;
         let faults = self.list_faults();
@@ -351,6 +362,7 @@ impl Host {
         for Problem { level, check, text } in faults.collect::<Vec<_>>() {
             self.add_problem(level, check, text);
         }
+
         if omitted > 0 {
             let items = counted(omitted, "status does", "statuses do");
             let text = format!("{items} not fit into its report");
@@ -400,32 +412,36 @@ impl Host {
             ),
             (Presence::Revoked, _) => (Level::Warning, Check::Report, "revoked".to_owned()),
         };
+
         self.add_problem(level, check, text);
     }
 
-    /// Checks the certificate also of a silent host: its expiry may be the cause.
+    /// Reports an expired or expiring certificate. This includes silent hosts, because the expiry may explain the silence.
     fn diagnose_certificate(&mut self, clock: Timestamp) {
         let Some(expiry) = self.certificate_expiry else {
             return;
         };
+
         let (level, verb) = match expiry.saturating_sub(clock.as_second()) {
             ..0 => (Level::Problem, "expired"),
             0..EXPIRY_PROBLEM => (Level::Problem, "expires"),
             EXPIRY_PROBLEM..EXPIRY_WARNING => (Level::Warning, "expires"),
             _ => return,
         };
+
         let date = Timestamp::from_second(expiry).unwrap_or_default();
         let text = format!("its certificate {verb} on {date}");
         self.add_problem(level, Check::Certificate, text);
     }
 }
 
-/// Adds the drains and rollouts to their hosts, which may not be known otherwise.
+/// Adds the cluster's drain and rollout records to `hosts`, and creates any host that is missing.
 pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview) {
     fn find<'a>(hosts: &'a mut BTreeMap<String, Host>, name: &str) -> &'a mut Host {
         let host = hosts.entry(name.to_owned());
         host.or_insert_with(|| Host::new(name, Role::Unknown))
     }
+
     for drain in records.drains {
         let host = find(hosts, &drain.host);
         let earlier = host.drain.take().map(|earlier| earlier.reason + "; ");
@@ -531,7 +547,8 @@ pub(crate) fn list_hosts(
             super::Role::Standby => Some(Role::Standby),
             super::Role::Worker => Some(Role::Worker),
         };
-        // A report is outdated once its host has joined or was removed.
+
+        // Skip a report whose role contradicts the membership, because the host has since joined or been removed.
         let is_member = recorded.get(name).is_some_and(|host| host.role.is_member());
         if is_member == role.is_none() {
             let host = recorded.entry(name.clone());
@@ -540,6 +557,7 @@ pub(crate) fn list_hosts(
             host.add_report(entry, report, now);
         }
     }
+
     let mut hosts: Vec<Host> = recorded.into_values().collect();
     for host in &mut hosts {
         host.diagnose(clock);

@@ -30,6 +30,7 @@ impl Service {
         if !rights::may_read(store, caller, path, scope) {
             return Err(ServiceError::Denied);
         }
+
         Ok(Response {
             value: store
                 .get(path)?
@@ -42,7 +43,8 @@ impl Service {
     /// Commits a write or a transaction, and redacts the result for the caller.
     ///
     /// The command carries the rules that authorized it. If they are outdated when it is applied, it has no effect, and is
-    /// authorized and proposed again. The same happens if its key has become tracked: only then is `author` called.
+    /// authorized and proposed again. The same happens if the history has begun to track its key in the meantime.
+    /// `author` is called only for tracked keys.
     pub(crate) async fn write(
         &self,
         caller: &Principal,
@@ -53,6 +55,7 @@ impl Service {
     ) -> Result<Response<Outcome>, ServiceError> {
         let mut attempt = 1;
         let mut outdated: Option<(u64, Error)> = None;
+
         loop {
             let (permit, is_tracked) = {
                 let store = &self.applied().store;
@@ -61,13 +64,16 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // Under the earlier rules the credentials may not have been read: the client has to send them again.
+                // If the rules have changed, return `RulesChanged` instead of a denial, so that the client retries:
+                // its credentials may not have been read under the earlier rules.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };
+
             if let Some(path) = reserved::withdrawn_path(command) {
                 return Err(self.applied().store.error(Code::Reserved, path).into());
             }
+
             let mut encoded = codec::encode_checked(check, idempotency_key, command);
             if is_tracked {
                 encoded = codec::encode_authored(&author(), &encoded);
@@ -77,6 +83,7 @@ impl Service {
                 position,
                 is_duplicate,
             } = self.handle.write_encoded(encoded).await?;
+
             let may_read =
                 |path: &Path| rights::may_read(&self.applied().store, caller, path, Scope::Key);
             match redaction.redact(result, may_read) {
@@ -88,7 +95,8 @@ impl Service {
                     });
                 }
                 Err(error) if error.code == Code::RulesChanged && attempt < ATTEMPTS_MAX => {
-                    (attempt, outdated) = (attempt + 1, Some((check.rules, error)));
+                    attempt += 1;
+                    outdated = Some((check.rules, error));
                 }
                 Err(error) if is_duplicate => return Err(ServiceError::Duplicate(error)),
                 Err(error) => return Err(error.into()),

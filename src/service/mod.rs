@@ -78,7 +78,7 @@ pub(crate) struct Service {
     bystanders: bystanders::Bystanders,
     coordination: OnceLock<coordination::Coordination>,
     turn_watchers: turn_watch::TurnWatchers,
-    /// None without `-tls managed`.
+    /// The state for enrolling hosts, or `None` without `-tls managed`.
     registrar: Option<hosts::Registrar>,
 }
 
@@ -119,12 +119,14 @@ pub(crate) struct Clock {
 
 impl Clock {
     fn read(applied: &AppliedState) -> Self {
-        let (now, mut zero) = (applied.now(), applied.store.wall_clock_zero());
+        let now = applied.now();
+        let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // A migrated store has no wall clock until the leader has seen a TTL.
+            // Use the local wall clock, because a migrated store has none until the leader has seen a TTL.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }
+
         Self { now, zero }
     }
 }
@@ -191,7 +193,7 @@ impl Service {
         self.handle.driver_health().await
     }
 
-    /// Returns the reason for which the member does not work at all; none if its driver responds.
+    /// Returns why the member is stalled, or `None` if its driver thread responds in time.
     pub(crate) async fn find_stall(&self) -> Option<&'static str> {
         match tokio::time::timeout(DRIVER_TIMEOUT, self.driver_health()).await {
             Ok(Ok(_)) => None,

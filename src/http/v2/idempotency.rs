@@ -1,4 +1,4 @@
-//! The header `Idempotency-Key`, with which a request may be sent again.
+//! The `Idempotency-Key` header, which lets a client retry a write without applying it twice.
 
 use bytes::Bytes;
 use hyper::HeaderMap;
@@ -11,25 +11,27 @@ const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 /// The name of the header, as clients write it.
 const NAME: &str = "Idempotency-Key";
 
-/// The longest key, in bytes.
+/// Maximum length of an idempotency key, in bytes.
 const BYTES_MAX: usize = 255;
 
 /// Returns the idempotency key of a request, if it has one.
 ///
 /// # Errors
 ///
-/// [`Rejection::Flag`]: it is given twice, empty, too long, or has other characters than visible ones.
+/// [`Rejection::Flag`] if the header is repeated, empty, too long, or contains anything but visible ASCII.
 pub(crate) fn read_key(headers: &HeaderMap) -> Result<Option<Bytes>, Rejection> {
     let mut keys = headers.get_all(HEADER).iter();
     let Some(key) = keys.next() else {
         return Ok(None);
     };
+
     let is_valid = (1..=BYTES_MAX).contains(&key.len())
         && key.as_bytes().iter().all(u8::is_ascii_graphic)
         && keys.next().is_none();
     if !is_valid {
         return Err(Rejection::Flag(NAME));
     }
+
     Ok(Some(Bytes::copy_from_slice(key.as_bytes())))
 }
 

@@ -34,17 +34,20 @@ pub(crate) async fn handle(
             Err(reply) => return reply,
         };
     }
+
     let operation = match parse(api, key, request).await {
         Ok(operation) => operation,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };
+
     if let Operation::Read { linearizable, .. } | Operation::Watch { linearizable, .. } = operation
         && linearizable
     {
         if let Err(refused) = api.service.barrier().await {
             return reply::refused(refused, api.index());
         }
-        // A member that was behind may only now know that access control is on.
+
+        // Check again, because a lagging member may only have learned during the barrier that access control is on.
         if !is_identified && api.service.has_access_control() {
             caller = match Box::pin(api.identify(port, source, Route::Keys(key), request)).await {
                 Ok(caller) => caller,
@@ -52,6 +55,7 @@ pub(crate) async fn handle(
             };
         }
     }
+
     let scope = if key.ends_with('/') {
         Scope::Directory
     } else {
@@ -60,7 +64,8 @@ pub(crate) async fn handle(
     match operation {
         Operation::Write(ref command) => match idempotency::read_key(request.headers()) {
             Ok(key) => {
-                let (headers, extensions) = (request.headers(), request.extensions());
+                let headers = request.headers();
+                let extensions = request.extensions();
                 let author = || author::describe(api, source, &caller, headers, extensions);
                 Box::pin(write(api, &caller, command, scope, key.as_deref(), &author)).await
             }
@@ -126,6 +131,7 @@ pub(super) async fn write(
         Ok(written) => reply::written(&written.value, written.position, &written.clock),
         Err(error) => reply::service_error(&error, api.index()),
     };
+
     observed::note_cluster_wait(&mut reply, started);
     reply
 }

@@ -20,10 +20,12 @@ impl Service {
                  to a role, or to guest",
             )));
         }
+
         if self.applied().store.hosts().is_managed {
-            // The ranges that change depend on those that the role has now.
+            // Catch up first, because the v3 ranges to change depend on the role's current ranges.
             self.barrier().await?;
         }
+
         let store = self.applied().store.clone();
         if let Change::CreateRole {
             permissions: grant, ..
@@ -33,7 +35,8 @@ impl Service {
         {
             store.check_paths(grant).map_err(ServiceError::Access)?;
         }
-        // A trial gives the typed refusal; the store reports only its text.
+
+        // Try the change on a copy to get a typed refusal, because a committed command reports only the error text.
         let created = match store.clone().change_rules_and_ranges(&change) {
             Err(Refusal::InvalidName(name)) if !name.is_empty() => {
                 Err(Refusal::Invalid(NAME_NEEDS_VERSION))
@@ -41,6 +44,7 @@ impl Service {
             tried => tried,
         }
         .map_err(ServiceError::Access)?;
+
         if store.version() >= ClusterVersion::V5 || !store.access().has_paths_of(&change) {
             let command = Command::ChangeAccess(change.clone());
             self.handle.write_v2(command).await?.result?;
@@ -51,8 +55,8 @@ impl Service {
         Ok(created)
     }
 
-    /// Commits the v3 part of a change of paths, with commands that cluster version 4 has. After a failure, the same request
-    /// completes it.
+    /// Updates a role's v3 key ranges to match a change of its paths, using only commands of cluster version 4.
+    /// After a partial failure, repeating the request completes the update.
     async fn change_ranges(&self, change: &Change) -> Result<(), ServiceError> {
         let found = self.applied().store.find_range_changes(change);
         let (role, ranges) = found.unwrap_or_default();

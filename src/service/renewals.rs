@@ -16,7 +16,7 @@ impl Service {
         self.applied().store.version() >= ClusterVersion::V6
     }
 
-    /// Renews those keys that are unchanged and that the caller may renew. With `hides_v2`, that is no v2 key.
+    /// Renews the keys that are unchanged and that the caller may renew. Skips all v2 keys if `hides_v2` is set.
     ///
     /// The results give no reason for a refusal. The announcer finds it with its ordinary requests.
     ///
@@ -51,7 +51,7 @@ impl Service {
             let encoded = codec::encode_key_renewals(&command);
             let written = self.handle.write_encoded(encoded).await?;
 
-            // The entry fails only if the access rules have changed meanwhile.
+            // Report no key as renewed if the entry failed, which happens only if the access rules changed meanwhile.
             if let Ok(Outcome::Transaction(outcome)) = &written.result {
                 let results = command.renewals.iter().zip(&outcome.results);
                 for (position, (renewal, event)) in positions.into_iter().zip(results) {

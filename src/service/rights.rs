@@ -24,7 +24,7 @@ pub(super) enum Redaction {
     None,
     /// The previous node.
     Previous,
-    /// The previous node and the value, which the command keeps.
+    /// The previous node and the current value, which a refresh leaves unchanged and would reveal.
     Value,
     /// In a transaction, the previous nodes that the caller may not read.
     Unreadable,
@@ -50,17 +50,20 @@ pub(super) fn authorize_write(
         rules: store.access_hash(),
         absent,
     };
+
     if !store.hosts().admits(caller) {
         return None;
     }
     if !rules.enabled {
         return Some((check(Absent::Nothing), Redaction::None));
     }
+
     let caller = store.subject(caller);
     if let Command::Transaction(transaction) = command {
         return may_transact(rules, caller, transaction)
             .then(|| (check(Absent::Nothing), Redaction::Unreadable));
     }
+
     let path = command.path()?;
     let (need, absent) = needed(command, store.is_directory(path))?;
     let is_for_directory = matches!(command, Command::CreateInOrder { .. })
@@ -75,7 +78,8 @@ pub(super) fn authorize_write(
     } else {
         return None;
     };
-    // Only the permission for the key itself counts: it may hold a value by the time the command is applied.
+
+    // Ignore directory permissions here, because the key may hold a value by the time the command is applied.
     let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {
@@ -91,7 +95,7 @@ fn may_use_directory(store: &Store, caller: Subject<'_>, need: Need, path: &Path
     !has_value && store.access().allows_below(caller, need, path.text())
 }
 
-/// Authorizes all comparisons and both branches.
+/// Returns whether `caller` may run all comparisons and both branches of a transaction.
 fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -> bool {
     let may = |need, path: &Path| rules.allows(caller, need, path.text());
     let need = |step: &Step| match step {
@@ -111,16 +115,17 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         } => Need::WriteBelow,
         Step::Set { .. } | Step::Create { .. } | Step::Delete { .. } => Need::Write,
     };
+
     let mut compared = transaction.compare.iter();
     let mut steps = transaction.operations();
     compared.all(|comparison| may(Need::Read, &comparison.path))
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a command on one key needs, and the kind of node whose absence that relies on.
+/// Returns the permission that a single-key command needs, and the kind of node that must not be at the key at apply time.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
-        // When a directory expires, everything below it does.
+        // Require write access to the subtree for a directory's TTL, because its expiry deletes everything below it.
         Command::Update { ttl: Some(_), .. } | Command::Refresh { ttl: Some(_), .. } => {
             if is_directory {
                 (Need::WriteBelow, Absent::Nothing)
@@ -192,7 +197,7 @@ impl Redaction {
                     ..*transaction
                 })))
             }
-            // The cause of a failed comparison shows the value.
+            // Clear the cause of a failed comparison, because it reveals the current value.
             Err(error) if error.code == Code::TestFailed => Err(Error {
                 cause: String::new(),
                 ..error

@@ -26,11 +26,11 @@ pub(crate) struct WatchRequest {
 
 /// The state in which a watch starts.
 pub(crate) enum WatchStart {
-    /// A watch for one event found it in the history.
+    /// A single-event watch found its event in the history.
     Found(Arc<Event>),
-    /// The watch is open. If it is for one event, there is none up to the starting position.
+    /// The watch is open. For a single-event watch, no event matched up to the starting position.
     Open(Watch),
-    /// The caller's rights changed meanwhile.
+    /// The caller's permissions changed while the watch was starting.
     Ended,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Watch {
     caller: Principal,
     /// The name that `${host}` stands for.
     host: Option<Box<str>>,
-    /// The rules that authorize it.
+    /// The access rules under which the watch is authorized.
     rules: Arc<Rules>,
     interest: Interest,
     stream: bool,
@@ -66,6 +66,7 @@ impl Service {
             stream,
             since,
         } = request;
+
         let allowed = {
             let store = &self.applied().store;
             rights::may_read(store, &caller, &interest.path, scope).then(|| {
@@ -76,6 +77,7 @@ impl Service {
             })
         };
         let (rules, host) = allowed.ok_or(ServiceError::Denied)?;
+
         self.watches.fetch_add(1, Ordering::Relaxed);
         let mut watch = Watch {
             service: self.clone(),
@@ -87,6 +89,7 @@ impl Service {
             past: VecDeque::new(),
             rest: WatchRest::Done,
         };
+
         let mut position = watch.subscribe(since).await?;
         while !stream
             && watch.past.is_empty()
@@ -94,6 +97,7 @@ impl Service {
         {
             position = watch.subscribe(Some(next)).await?;
         }
+
         let start = if !watch.confirm_rights() {
             WatchStart::Ended
         } else if !stream && let Some(event) = watch.past.pop_front() {
@@ -117,7 +121,7 @@ impl Watch {
             return self.may_read_key();
         }
 
-        // Permissions name a key or a prefix, so only one for the whole directory covers a key that nobody would name.
+        // Probe with a key that no permission would name, so that only a permission for the whole directory matches.
         let directory = self.interest.path.text().trim_end_matches('/');
         self.may_read(&format!("{directory}/\u{10ffff}"))
     }
@@ -141,6 +145,7 @@ impl Watch {
             if let Some(event) = self.past.pop_front() {
                 return Some(event);
             }
+
             let since = match &mut self.rest {
                 WatchRest::Done => break,
                 WatchRest::MoreHistory(since) => *since,
@@ -153,11 +158,12 @@ impl Watch {
                     }
                     Some(_) => continue,
                     None if self.stream => break,
-                    // Nothing was sent yet, so the watch can start again.
+                    // Resubscribe, which is safe because a single-event watch has sent nothing yet.
                     None => live.resume_at(),
                 },
             };
-            // Boxed: otherwise every idle watch would reserve memory for it.
+
+            // Box the future, so that idle watches do not reserve memory for it.
             Box::pin(self.subscribe(Some(since))).await.ok()?;
         }
         None
@@ -165,21 +171,24 @@ impl Watch {
 
     /// Fetches the readable events of the history from `since` on, and the source of later ones.
     async fn subscribe(&mut self, since: Option<u64>) -> Result<Position, ServiceError> {
-        // If events may be filtered, a watch for one event needs more than the first match.
-        let every = self.stream || self.caller != Principal::Root && self.rules.enabled;
+        // Ask for all matches if permissions apply, because the caller may be unable to read the first match.
+        let needs_all_events = self.stream || self.caller != Principal::Root && self.rules.enabled;
         let started = self
             .service
             .handle
-            .watch(self.interest.clone(), every, since)
+            .watch(self.interest.clone(), needs_all_events, since)
             .await?;
+
         let mut past = started.past?;
         past.retain(|event| self.is_visible(event));
-        (self.past, self.rest) = (past.into(), started.rest);
+        self.past = past.into();
+        self.rest = started.rest;
         Ok(started.position)
     }
 
     fn is_visible(&self, event: &Event) -> bool {
-        let (caller, host) = (&self.caller, self.host.as_deref());
+        let caller = &self.caller;
+        let host = self.host.as_deref();
         (self.interest).is_visible_to(Subject { caller, host }, &self.rules, event)
     }
 
@@ -190,7 +199,8 @@ impl Watch {
             if !store.hosts().admits(&self.caller) {
                 return false;
             }
-            // A host gets its name when the cluster version is raised.
+
+            // Recheck the host name, which raising the cluster version assigns, because permissions may use `${host}`.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;
@@ -199,10 +209,12 @@ impl Watch {
                 }
                 self.host = host.map(Box::from);
             }
+
             if Arc::ptr_eq(store.access(), &self.rules) {
                 return true;
             }
         }
+
         let rules = self.service.rules();
         let is_same = rights::reads_the_same(&self.caller, &self.rules, &rules);
         if is_same {

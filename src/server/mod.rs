@@ -67,25 +67,25 @@ pub struct Server {
     /// The URL of `-v3-addr`.
     v3_url: Option<String>,
     peer: Port,
-    /// That of `-metrics-addr`.
+    /// The port of `-metrics-addr`, if that option is set.
     monitoring: Option<Port>,
     metrics: Arc<ServerMetrics>,
     reporter: Arc<Reporter>,
     /// The thread of the peer port and of the connections to peers.
     thread: RuntimeThread,
     tls: Tls,
-    /// Renews the registration with the discovery service.
+    /// The task that renews the registration with the discovery service.
     registering: Option<JoinHandle<()>>,
-    /// Its part in the switch from etcd, if it came from there.
+    /// This server's state in a migration from etcd, if it replaces an etcd member.
     takeover: Option<Takeover>,
     role: Role,
     condition: watch::Sender<Condition>,
 }
 
-/// What a server is at present, for its service manager.
+/// The state of a server, as reported to the service manager.
 #[derive(Clone)]
 pub enum Condition {
-    /// It does not serve yet.
+    /// The server does not serve clients yet.
     Starting,
     /// A member that serves clients.
     Member(consensus::Handle),
@@ -106,7 +106,7 @@ enum Role {
 }
 
 impl Server {
-    /// Bind the ports, start, and serve. Ports are reserved before the data directory is opened; the client port opens
+    /// Binds the ports and starts serving. Ports are reserved before the data directory is opened; the client port opens
     /// once the data of the cluster is here, or clients can be redirected.
     ///
     /// # Errors
@@ -119,27 +119,33 @@ impl Server {
                 "-proxy is set, and a proxy never becomes a member".to_owned(),
             ));
         }
+
         let mut takeover = Takeover::open(&mut config).await?;
         let mut restore = JointRestore::open(&mut config)?;
         let tls = Tls::open(&config)?;
+
         let not_started = |error| format!("cannot start a thread: {error}");
         let thread = RuntimeThread::start("peers").map_err(not_started)?;
         let lanes = Some(Arc::new(Lanes::start().map_err(not_started)?));
         let (client, mut peer) = reserve_ports(&config, sockets, &tls, &thread, lanes).await?;
         let socket = config.unix_socket.as_ref().map(unix_socket::open);
         let mut client = client.with_socket(socket.transpose()?);
+
         let reporter = reporting::open(&config, &tls, report::Role::Member);
         client.options.reporter = Some(reporter.clone());
         let urls = (client.url(&config.client)?, peer.url(&config.peer)?);
         log_addresses(&config, &urls);
         let v3_url = client.reserve_v3(&config).await?;
+
         warn_if_closed(&config, &tls);
         monitoring::warn_if_quota_exceeds_memory(&config);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client), ("peer", &peer)]);
-        // Its connections end when there is a member or a standby to ask.
+
+        // Hold the sender until startup ends, so that early monitoring connections close once a member or standby runs.
         let (_starting, stopped) = watch::channel(false);
         let policy = connection_policy(&config, &metrics, stopped);
         let monitoring = monitoring::open_port(&config, &tls, http::starting(policy)).await?;
+
         let tokens = tls::token_directory(&config)?;
         let (stop, stopped) = watch::channel(false);
         let mut taken_over = None;
@@ -152,6 +158,7 @@ impl Server {
             peer.show(http::taking_over(policy, restore.subscribe()))?;
             taken_over = restore.run(&config, urls.clone(), &tls.access).await?;
         }
+
         let started = if let Some(started) = taken_over {
             started
         } else {
@@ -160,12 +167,13 @@ impl Server {
             tokio::select! {
                 started = &mut starting => started?,
                 () = tls.access.port.joining() => {
-                    // Before a host counts as a member, the leader checks that it answers at its address.
+                    // Open the peer port now, because the leader checks that a host responds before admitting it.
                     peer.show(Endpoint::joining(connection_policy(&config, &metrics, stopped)))?;
                     starting.await?
                 }
             }
         };
+
         let registering = tokens.map(|tokens| {
             let (spec, id) = started.spec();
             tokio::spawn(async move { tokens.keep_registered(&spec, id).await })
@@ -185,6 +193,7 @@ impl Server {
             role: Role::None,
             condition: watch::Sender::new(Condition::Starting),
         };
+
         match started {
             Started::Member(prepared) => {
                 let mut member = server.start_member(*prepared)?;
@@ -202,22 +211,23 @@ impl Server {
             }
             Started::Standby(prepared) => server.stand_by(prepared)?,
         }
-        // Connections to the port of the joining host end now.
+
+        // Close the connections that the peer port accepted while this host was joining.
         drop(stop);
         Ok(server)
     }
 
-    /// Its TLS.
+    /// Returns the server's TLS configuration.
     pub fn tls(&self) -> Tls {
         self.tls.clone()
     }
 
-    /// What it is at present, and later changes.
+    /// Subscribes to the server's state: starting, member or standby.
     pub fn condition(&self) -> watch::Receiver<Condition> {
         self.condition.subscribe()
     }
 
-    /// Serve until `shutdown`, then stop: leadership is transferred, watches and requests end, the ports close.
+    /// Serves until `shutdown` completes, then transfers leadership, ends watches and requests, and closes the ports.
     ///
     /// # Errors
     ///
@@ -236,10 +246,12 @@ impl Server {
                 }
             }
         }
+
         if let Some(registering) = &self.registering {
             registering.abort();
         }
-        // It keeps the directory locked until the end.
+
+        // Keep a removed member until shutdown is complete, because it holds the lock on the data directory.
         let mut removed = None;
         let member = match self.role {
             Role::Member(member) => Some(member),
@@ -251,7 +263,7 @@ impl Server {
                 standby.end_requests();
                 None
             }
-            // It has never had a leader, so it was removed before this start.
+            // Report a failed start: a member that never saw a leader was removed before this process started.
             Role::Removed(member) if member.handle().metrics().leader_changes.get() == 0 => {
                 return Err(Failure::Directory(describe_removal(&self.config)));
             }
@@ -265,12 +277,14 @@ impl Server {
             }
             Role::None => None,
         };
+
         if let Some(member) = &member {
             member
                 .transfer_leadership(self.config.election_timeout)
                 .await;
             member.end_requests();
         }
+
         if let Some(monitoring) = self.monitoring {
             monitoring.close().await;
         }
@@ -279,6 +293,7 @@ impl Server {
         }
         self.client.close().await;
         self.peer.close().await;
+
         let stopped = match member {
             Some(member) => member.stop().await,
             None => Ok(()),
@@ -288,8 +303,7 @@ impl Server {
         stopped
     }
 
-    /// Wait for the next change of the role, and carry it out. If it is dropped while it waits, the server can only be
-    /// stopped.
+    /// Waits for the next role change and carries it out. Not cancel safe: after cancellation the server can only be stopped.
     async fn step(&mut self) -> Result<(), Failure> {
         match &mut self.role {
             Role::Member(member) | Role::Joining(member, _) => match member.next_event().await? {
@@ -316,7 +330,9 @@ impl Server {
         if managed::is_recorded(&prepared) {
             managed::check_kept(&self.config)?;
         }
-        let (access, managed) = (&self.tls.access, self.tls.managed.clone());
+
+        let access = &self.tls.access;
+        let managed = self.tls.managed.clone();
         self.reporter
             .identify(&prepared.member.name, report::Role::Member);
         Member::start(
@@ -330,15 +346,16 @@ impl Server {
         )
     }
 
-    /// Serve clients: the entries that they need are applied.
+    /// Starts serving clients. Called once the member has applied the log entries that they need.
     fn serve_clients(&mut self) -> Result<(), Failure> {
-        // A member that has just joined learns it only now.
+        // Check the TLS options again, because a new member learns only now whether the cluster uses managed TLS.
         if let Role::Member(member) | Role::Joining(member, _) = &self.role
             && member.handle().applied().store.hosts().is_managed
         {
             managed::check_kept(&self.config)?;
             managed::warn_if_declined(&self.config);
         }
+
         if let Some(takeover) = &mut self.takeover {
             takeover.complete()?;
             if let Role::Member(member) = &self.role
@@ -347,6 +364,7 @@ impl Server {
                 warn!("{advice}");
             }
         }
+
         self.role = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => {
                 self.client.show(member.client_endpoint())?;
@@ -361,6 +379,7 @@ impl Server {
             }
             other @ (Role::Standby(_) | Role::Removed(_) | Role::None) => other,
         };
+
         if let Role::Member(member) = &mut self.role {
             member.announce_urls(self.v3_url.clone(), self.config.etcd3.client_urls.clone());
             let condition = Condition::Member(member.handle());
@@ -370,8 +389,8 @@ impl Server {
         Ok(())
     }
 
-    /// Turns a member that was removed into a standby, and sets its data aside. In a cluster that was formed from etcd 3's
-    /// options or data it keeps it, and stops.
+    /// Turns a removed member into a standby, and sets its data aside. In a cluster that was formed from etcd 3's
+    /// options or data, the server keeps its data and stops instead.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,
@@ -381,10 +400,12 @@ impl Server {
             }
             Role::Standby(_) | Role::Removed(_) | Role::None => return Ok(()),
         };
+
         if member.handle().applied().store.is_etcd3() {
             self.role = Role::Removed(member);
             return Ok(());
         }
+
         let (directory, identity, list) = member.into_remains();
         info!(name = %identity.name, "removed from the cluster: becoming a standby");
         let limits = HistoryLimits::from(&self.config);
@@ -396,22 +417,24 @@ impl Server {
         self.stand_by(Box::new(prepared))
     }
 
-    /// Replace the member by a new identity that receives everything from the others. Clients are redirected until it has
-    /// the data of the cluster.
+    /// Replaces a damaged member with a new identity that fetches all data from its peers. Clients are redirected meanwhile.
     async fn heal(&mut self, damage: &str) -> Result<(), Failure> {
         let (Role::Member(mut member) | Role::Joining(mut member, _)) =
             std::mem::replace(&mut self.role, Role::None)
         else {
             return Ok(());
         };
+
         member.end_requests();
         member.stop_driver().await?;
         let (directory, identity, list) = member.into_remains();
+
         let (stop, stopped) = watch::channel(false);
         let policy = connection_policy(&self.config, &self.metrics, stopped);
         let port = &self.tls.access.port;
         let standby = Standby::of_damaged(identity.name.clone(), &list, port, policy, stop);
         self.show_standby(&standby)?;
+
         let contacts = Contacts {
             access: self.tls.access.clone(),
             peers: self.config.peers.clone(),
@@ -441,7 +464,9 @@ impl Server {
             stop,
         );
         self.show_standby(&standby)?;
-        let (reporter, tls) = (self.reporter.clone(), self.tls.access.pages.clone());
+
+        let reporter = self.reporter.clone();
+        let tls = self.tls.access.pages.clone();
         let reporting = reporting::report_as_standby(reporter, tls, standby.leader());
         tokio::spawn(async move {
             tokio::select! {
@@ -449,11 +474,12 @@ impl Server {
                 () = reporting => {}
             }
         });
+
         self.role = Role::Standby(Box::new(standby));
         Ok(())
     }
 
-    /// Have the ports redirect to the leader, and forward v3 calls.
+    /// Makes the ports redirect to the leader and forward v3 calls.
     fn show_standby(&mut self, standby: &Standby) -> Result<(), Failure> {
         forwarding::start(&self.config, &self.tls, &standby.pages, standby.leader());
         self.client.show(standby.client_endpoint())?;
@@ -475,10 +501,11 @@ fn describe_removal(config: &MemberConfig) -> String {
     )
 }
 
-/// Log the version, and where the server keeps its data and listens.
+/// Logs the version, the data directory and the listening addresses.
 fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
     info!("etcd 0.4.6 (oxetcd {})", env!("CARGO_PKG_VERSION"));
-    let (name, data_dir) = (&config.name, config.data_dir.display());
+    let name = &config.name;
+    let data_dir = config.data_dir.display();
     info!("name {name}, data in {data_dir}");
     info!("clients at {client} ({})", config.client.listen);
     info!("peers at {peer} ({})", config.peer.listen);
@@ -487,14 +514,15 @@ fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
     }
 }
 
-/// Warn if hosts are to meet by a discovery token that is not a secret, and have no other proof that they may join.
+/// Warns if no host can join, because the discovery token is not secret and no other join credential is configured.
 fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
     let has_proof = tls.access.token.is_some()
         || !tls.access.secrets.current().is_empty()
         || !config.peer_allowed_names.is_empty()
         || config.peer_open_join
         || config.peer.advertised.is_loopback();
-    if let Some(url) = config.discovery.as_ref().filter(|_| !has_proof) {
+
+    if !has_proof && let Some(url) = &config.discovery {
         warn!(
             %url,
             "this discovery token is not a secret, so it does not allow hosts to join: set -peer-secret-file on all hosts, or \
@@ -503,7 +531,7 @@ fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
     }
 }
 
-/// Bind the client port and the peer port.
+/// Binds the client port and the peer port.
 async fn reserve_ports(
     config: &MemberConfig,
     sockets: Sockets,
@@ -511,36 +539,58 @@ async fn reserve_ports(
     thread: &RuntimeThread,
     lanes: Option<Arc<Lanes>>,
 ) -> Result<(Port, Port), PortError> {
-    let (here, there) = (Handle::current(), thread.runtime().clone());
+    let client_runtime = Handle::current();
+    let peer_runtime = thread.runtime().clone();
     let files = limits::raise_open_files();
     let budget = limits::client_port(&config.client_limits, files);
-    let (listen, inherited) = (&config.client.listen, sockets.client);
-    let spoken = Protocols {
+    let listen = &config.client.listen;
+    let inherited = sockets.client;
+    let protocols = Protocols {
         tls: tls.client.clone(),
         links: None,
         lanes,
     };
+
     let [client_flag, peer_flag] = if config.is_etcd3 {
         ["-listen-client-urls", "-listen-peer-urls"]
     } else {
         ["-addr", "-peer-addr"]
     };
-    let client = Port::reserve(inherited, listen, client_flag, here, spoken, budget).await?;
+    let client = Port::reserve(
+        inherited,
+        listen,
+        client_flag,
+        client_runtime,
+        protocols,
+        budget,
+    )
+    .await?;
+
     let budget = limits::peer_port(files);
-    let (listen, inherited) = (&config.peer.listen, sockets.peer);
-    let spoken = Protocols {
+    let listen = &config.peer.listen;
+    let inherited = sockets.peer;
+    let protocols = Protocols {
         tls: tls.peer.clone(),
         links: Some(tls.access.port.clone()),
         lanes: None,
     };
-    let peer = Port::reserve(inherited, listen, peer_flag, there, spoken, budget).await?;
+    let peer = Port::reserve(
+        inherited,
+        listen,
+        peer_flag,
+        peer_runtime,
+        protocols,
+        budget,
+    )
+    .await?;
+
     Ok((
         client.for_clients(config),
         peer.without_tls_at(listen, &config.etcd3.plain_peers),
     ))
 }
 
-/// The policy for connections, which ends them on `stop`.
+/// Builds the limits and host checks for HTTP connections, which close when `stop` is signalled.
 fn connection_policy(
     config: &MemberConfig,
     metrics: &Arc<ServerMetrics>,
@@ -551,9 +601,11 @@ fn connection_policy(
         write: config.http_write_timeout.unwrap_or_default(),
         value_bytes: config.client_limits.value_bytes,
     };
+
     let own = [&config.client.advertised, &config.peer.advertised].map(|own| own.host.clone());
     let v3 = config.v3.as_ref().map(|v3| v3.advertised.host.clone());
     let names = own.into_iter().chain(v3).chain(hostname());
+
     ConnectionPolicy {
         cors: Cors::new(config.cors.clone()),
         hosts: AllowedHosts::new(names.chain(config.allowed_hosts.iter().cloned())),

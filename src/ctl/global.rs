@@ -177,14 +177,12 @@ pub(super) fn translate_variables() -> Vec<(&'static str, String)> {
         .collect()
 }
 
-/// Returns a variable of etcd's program whose flag is given too, to a command that connects.
+/// Returns a variable of etcd's program whose flag is given too.
 pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static str> {
     let mut flags = ETCD_VARIABLES
         .iter()
         .filter(|(id, _)| is_given(matches, id));
-    flags
-        .find_map(|(id, _)| mode.find_variable(id))
-        .filter(|_| policy.uses_cluster)
+    flags.find_map(|(id, _)| mode.find_variable(id))
 }
 
 /// Returns whether a global flag is on the command line.

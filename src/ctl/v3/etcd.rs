@@ -226,12 +226,15 @@ pub(in crate::ctl) fn parse_status(error: &clap::Error, name: &str) -> u8 {
 
 /// Runs the command in the matches of the whole command line.
 pub(in crate::ctl) fn run(mode: Mode, matches: &ArgMatches) -> Result<(), Exit> {
-    if let Some(name) = global::find_conflict(mode, matches) {
+    let policy = super::find_policy(matches);
+    if policy.uses_cluster
+        && let Some(name) = global::find_conflict(mode, matches)
+    {
         let message =
             format!("{name} conflicts with its flag; unset the variable, or omit the flag");
         return Err(Status::Error.usage(message).into_etcd());
     }
-    let global = GlobalOptions::read_for_etcd(mode, super::find_policy(matches), matches);
+    let global = GlobalOptions::read_for_etcd(mode, policy, matches);
     let global = global.map_err(|exit| Status::BadArguments.of(exit).into_etcd())?;
     super::dispatch(&global, matches).map_err(Failure::into_etcd)
 }

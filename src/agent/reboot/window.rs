@@ -91,7 +91,7 @@ impl RebootWindow {
 /// Rejects invalid lines, because ignoring a typo, as systemd does, would let the host reboot at any time.
 pub(crate) fn parse_file(text: &str) -> Result<WindowVariables, InvalidWindowLine> {
     let mut variables = BTreeMap::new();
-    for (at, line) in text.split(['\n', '\r']).enumerate() {
+    for (at, line) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {
         let line = user_file::strip_comment(line).trim();
         if line.is_empty() || line.starts_with(';') {
             continue;
@@ -211,6 +211,14 @@ mod tests {
                 opening.map(at),
                 "{start} at {now}"
             );
+        }
+    }
+
+    #[test]
+    fn a_line_has_the_same_number_with_any_line_ending() {
+        for ending in ["\n", "\r\n", "\r"] {
+            let error = parse_file(&["# a", "# b", "slip"].join(ending));
+            assert_eq!(error, Err(InvalidWindowLine(3, "slip".into())));
         }
     }
 

@@ -92,6 +92,7 @@ pub(crate) async fn run_hooks(
         key_hooks,
         print,
         refused: BTreeSet::new(),
+        has_deferred_start: false,
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
         leaving: Rc::default(),
@@ -198,6 +199,8 @@ struct Service {
     print: PrintLine,
     /// The hooks that do not run because their files were refused.
     refused: BTreeSet<String>,
+    /// Whether a new hook waits for the end of a removed one.
+    has_deferred_start: bool,
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
@@ -227,7 +230,12 @@ impl Service {
             }
 
             tokio::select! {
-                Some(ended) = self.tasks.join_next() => self.handle_ended(ended, is_stopping)?,
+                Some(ended) = self.tasks.join_next() => {
+                    self.handle_ended(ended, is_stopping)?;
+                    if !is_stopping && std::mem::take(&mut self.has_deferred_start) {
+                        self.reload();
+                    }
+                }
                 () = notify.maintain() => {}
                 is_requested = self.changes.next(), if !is_stopping => {
                     if is_requested {
@@ -394,6 +402,18 @@ impl Service {
         Ok(())
     }
 
+    /// Returns whether a hook from a key has a file of a removed one that has yet to end, as after a rename.
+    fn awaits_files(&self, hook: &Hook) -> bool {
+        let mut busy = self
+            .running
+            .values()
+            .filter(|running| running.is_removed && running.hook.source.is_some())
+            .flat_map(|running| &running.hook.templates);
+
+        hook.source.is_some()
+            && busy.any(|old| hook.templates.iter().any(|new| new.dest == old.dest))
+    }
+
     /// Stops the hooks that have neither a file nor a key.
     fn stop_removed(&mut self) {
         let exists = |name: &str| {
@@ -448,6 +468,11 @@ impl Service {
                 self.refuse(name);
                 continue;
             };
+
+            if !self.running.contains_key(&name) && self.awaits_files(&new.hook) {
+                self.has_deferred_start = true;
+                continue;
+            }
 
             let origin = new
                 .hook

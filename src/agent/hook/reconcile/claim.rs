@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::digest::digest;
 use super::plan::StatePlan;
+use super::record::RenderRecord;
 use crate::agent::hook::lock_file;
 
 /// A file that cannot be claimed.
@@ -21,8 +22,7 @@ pub(crate) enum ClaimError {
 /// Claims all files of a hook, or none. The claims last until the returned files are closed.
 pub(super) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     let claims = plan.resolved_dests().into_iter().map(|dest| {
-        let name = digest([dest.as_os_str().as_encoded_bytes()]);
-        let path = plan.state.with_file_name(format!(".{name}.claim"));
+        let path = to_path(plan, &dest);
         match lock(&path, &plan.name) {
             Ok(file) => Ok(file),
             Err(TryLockError::WouldBlock) => Err(ClaimError::Taken(
@@ -33,6 +33,25 @@ pub(super) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
         }
     });
     claims.collect()
+}
+
+/// Returns whether another hook has written one of these files last, and has ended before its command succeeded.
+pub(super) fn inherits_pending_command(plan: &StatePlan) -> bool {
+    plan.resolved_dests().into_iter().any(|dest| {
+        let path = to_path(plan, &dest);
+        let writer = fs::read_to_string(&path).unwrap_or_default();
+        if writer.is_empty() || writer == plan.name {
+            return false;
+        }
+
+        let state = plan.state.with_file_name(format!("{writer}.rendered"));
+        RenderRecord::peek(&state).is_command_pending && lock_file::lock(&path).is_ok()
+    })
+}
+
+fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {
+    let name = digest([dest.as_os_str().as_encoded_bytes()]);
+    plan.state.with_file_name(format!(".{name}.claim"))
 }
 
 fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {

@@ -93,7 +93,8 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        if has_usable_files(&plan) {
+        // A version with other paths may be waiting for its turn, while the service still uses the previous files.
+        if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
                 &format!("keeping the present files: {cause}"),

@@ -11,7 +11,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::apply::{Attempt, TrialRecovery};
 use super::backup;
-use super::claim::{ClaimError, claim};
+use super::claim::{ClaimError, claim, inherits_pending_command};
 use super::empty_source::wait_for_sources;
 use super::feed::{Feed, FeedState};
 use super::guard::Guard;
@@ -92,6 +92,12 @@ pub(in crate::agent::hook) async fn run(
 
     notify.update(&plan.name, |status| status.has_lock = true);
     record.adapt(&plan).map_err(RunError::State)?;
+
+    // After a failed rename, the files may be right while the service is down.
+    if plan.hook.source.is_some() && inherits_pending_command(&plan) {
+        record.is_command_pending = true;
+    }
+
     let registration = plan.at_once.map(|_| {
         Registration::note(
             &plan.state,
@@ -268,7 +274,7 @@ impl Run {
             }
 
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
-            prepared.is_outdated |= Box::pin(plan.has_missed_version(&renderer.client)).await;
+            prepared.is_outdated |= Box::pin(plan.may_be_replaced(&renderer.client)).await;
             if plan.has_templates() && prepared.hold.is_none() && !prepared.is_outdated {
                 let saving = tokio::task::spawn_blocking(move || {
                     if let Err(error) = Origin::save(&plan, &tree) {

@@ -48,12 +48,18 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether a detached hook may read its key again, and finds another version there.
-    pub(super) async fn has_missed_version(&self, client: &Client) -> bool {
+    /// Returns whether a detached hook must assume that its key has another version by now.
+    pub(super) async fn may_be_replaced(&self, client: &Client) -> bool {
         let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
             return false;
         };
 
+        // A version that has not passed here may have failed elsewhere, and this host would not see the undo.
+        if self.is_untried(&RenderRecord::peek(&self.state)) {
+            return true;
+        }
+
+        // The host may have got its permission back.
         let subject = Subject {
             api: source.api,
             key: source.key.clone(),
@@ -100,6 +106,7 @@ impl StatePlan {
         }
 
         self.rolls_back |= previous.rolls_back;
+        self.stops &= !previous.rolls_back;
         self.previous = Some(Arc::new(previous));
     }
 

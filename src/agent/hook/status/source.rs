@@ -30,7 +30,7 @@ impl HookStatus {
     }
 
     /// Returns whether its key has another value, which cannot replace it.
-    pub(super) fn is_suspended(&self) -> bool {
+    pub(in crate::agent::hook) fn is_suspended(&self) -> bool {
         self.is_outdated && self.source_obstacle.is_some()
     }
 

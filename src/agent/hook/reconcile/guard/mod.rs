@@ -40,6 +40,9 @@ const STALE_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
+/// The interval at which a hook from a key checks whether it must give up an interrupted change.
+const STRANDED_PAUSE: Duration = Duration::from_secs(1);
+
 /// The task that changes the host.
 pub(super) struct Guard {
     machine: Machine,
@@ -140,7 +143,7 @@ impl Guard {
             if feed.borrow_and_update().outage.is_some() || self.is_held {
                 self.machine.undo_interrupted();
             }
-            if *stage.borrow_and_update() == Stage::Retiring {
+            if *stage.borrow_and_update() == Stage::Retiring || self.is_stranded() {
                 self.machine.abandon();
             }
             Box::pin(self.repair()).await;
@@ -184,6 +187,7 @@ impl Guard {
             }
             // A hook that ends still saves and reports what has happened.
             let is_ending = self.is_ending(&action);
+            let may_be_stranded = self.has_interrupted_version();
             match action {
                 Action::Save(progress) => self.save(progress).await,
                 Action::Send(request)
@@ -195,6 +199,7 @@ impl Guard {
                 Action::RollBack if !is_ending => Box::pin(self.roll_back()).await,
                 Action::Wait(until) if !is_ending => tokio::select! {
                     () = sleep_until(verify_due) => {}
+                    () = tokio::time::sleep(STRANDED_PAUSE), if may_be_stranded => {}
                     () = self.wait_for_news(until) => {}
                     Ok(()) = targets.changed() => targets.mark_changed(),
                     Ok(()) = feed.changed(), if self.prepared.is_none() => {}
@@ -206,6 +211,20 @@ impl Guard {
                 }
             }
         }
+    }
+
+    /// Returns whether a hook from a key has started in the middle of a change, and has no rendering to finish it with.
+    fn has_interrupted_version(&self) -> bool {
+        self.attempt.plan.hook.source.is_some()
+            && self.prepared.is_none()
+            && !self.is_held
+            && self.machine.owes_rollback()
+    }
+
+    /// Returns whether neither this version nor a later one can finish an interrupted change, because the key is unusable.
+    fn is_stranded(&self) -> bool {
+        let name = &self.attempt.plan.name;
+        self.has_interrupted_version() && self.notify.update(name, |status| status.is_suspended())
     }
 
     /// Returns whether the hook ends instead of beginning this action.

@@ -167,6 +167,7 @@ def test_hooks_from_follows_the_document(server):
 
     for mistake in ["  hooks-from: /a", "  hooks-from: {api: v4, prefixes: [/a]}", "  hooks-from: {apy: v3, prefixes: [/a]}", "hooks-from: [/a]"]:
         assert re.search(r":4(:\d+)?: error: .*hooks-from", server.refuse(f"{plain}{mistake}\n"))
+    assert "coreos.hooks-from: expected a prefix" in server.refuse(f"{plain}  hooks-from: [/hooks/*]\n")
 
     server.join(plain)
     assert not opt_in.exists()

@@ -37,7 +37,8 @@ pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
     // Write the values as JSON, which is valid YAML and keeps every character.
     let text = format!("api: {}\nprefixes: {}\n", json!(api), json!(prefixes));
     if let Err(error) = parse_opt_in(&text) {
-        report.error(entry.position, format!("coreos.hooks-from: {error}"));
+        let reason = error.describe_without_line();
+        report.error(entry.position, format!("coreos.hooks-from: {reason}"));
     }
     HooksFrom::OptIn(text)
 }

@@ -29,6 +29,17 @@ pub(crate) enum OptInError {
     Value(usize, &'static str, String),
 }
 
+impl OptInError {
+    /// Describes a wrong value of a generated file, whose line numbers mean nothing to the user.
+    pub(crate) fn describe_without_line(&self) -> String {
+        if let Self::Value(_, expected, found) = self {
+            format!("expected {expected}, found {found}")
+        } else {
+            self.to_string()
+        }
+    }
+}
+
 /// The reason why a host cannot use its opt-in, or the hooks that it has stored.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SourceError {

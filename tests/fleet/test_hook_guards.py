@@ -1,6 +1,7 @@
 """Hooks in keys: whom hosts trust, what `diff` and `doctor` say, and the outcomes of their changes. Needs root."""
 
 import json
+from pathlib import Path
 
 import pytest
 from fixture.fleet import Fleet, Host, request
@@ -248,3 +249,21 @@ def test_each_connection_to_the_member_must_be_verified(programs, processes):
     site.wait_for_report(forwarded, "without verified TLS")
     assert plain.read() is None
     assert forwarded.read() is None
+
+
+def test_a_backup_with_proofs_opens(programs, processes):
+    """In each keyspace, the backup has the hook `old` from before access control, and two later applies of `app`."""
+    fleet = Fleet(programs, processes, 1, logging=())
+    [member] = fleet.members
+    backup = Path(__file__).parents[1] / "data/cluster-version-6/proofs.snap"
+    fleet.ctl("snapshot", "restore", backup, "--data-dir", member.data, "--name", member.label)
+    member.start().wait_until_served()
+
+    def read_hooks(api):
+        _, body = request(member.as_root(), "GET", f"/v2/history/hooks?api={api}&prefix={HOOKS}")
+        return {key["value"]: key["distrust"] for key in json.loads(body)["keys"]}
+
+    for api, last_change in ("v2", "8"), ("v3", "10"):
+        assert read_hooks(api) == {"second": None, "old": "unproven"}
+        member.ctl("undo", last_change)
+        assert read_hooks(api) == {"first": None, "old": "unproven"}

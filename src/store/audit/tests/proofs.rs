@@ -196,6 +196,17 @@ fn an_image_has_a_proof_in_the_documented_form() {
 }
 
 #[test]
+fn a_stored_apply_with_hooks_proves_an_equal_value() {
+    let stored = include_bytes!("../../../../tests/data/cluster-version-6/apply-hooks.command");
+    let mut site = Site::without_guests(Api::V3);
+    assert_eq!(site.distrust(), UNPROVEN);
+
+    site.send(stored);
+    assert_eq!(site.read()[KEY], "old");
+    assert_eq!(site.distrust(), None);
+}
+
+#[test]
 fn cluster_version_5_serves_no_hooks() {
     let store = Site::new(Api::V2).store;
     let found = store.read_hook_keys(&Principal::Root, &HookPrefixes::default());

@@ -18,10 +18,10 @@ use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
 use crate::store::{HistoryCommand, HistoryOrder, Store};
 
-/// The number of proposals of an order whose obstacle is gone again each time.
+/// Maximum proposals of a command that passes the local check but is refused when applied.
 const ATTEMPTS_MAX: usize = 3;
 
-/// The threads that compare prefixes or search the history. The other requests wait.
+/// The limit on concurrent prefix comparisons and history searches.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
 /// The failure of an operation on the history.
@@ -89,13 +89,13 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the keyspace that an order is about.
+    /// Returns the keyspace (v2 or v3) that `order` changes.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOrder) -> Option<Api> {
         let store = self.applied().store.clone();
         store.find_changed_keyspace(order)
     }
 
-    /// Commits an order. A repetition with the same idempotency key gets the first result.
+    /// Commits a history command. A retry with the same idempotency key returns the first result.
     pub(crate) async fn commit_order(
         &self,
         caller: Principal,
@@ -109,11 +109,14 @@ impl Service {
             caller,
             order,
         };
-        // The same key with another caller or order is another request.
+
+        // Hash the whole command, so that reusing a key with another caller or command counts as a new request.
         command.token = hash::wide(&encode_history_command(&command));
-        let (encoded, command) = (encode_history_command(&command), Arc::new(command));
+        let encoded = encode_history_command(&command);
+        let command = Arc::new(command);
+
         for attempt in 0..=ATTEMPTS_MAX {
-            // The trial keeps a refused order out of the log, and finds the reason for one that was refused there.
+            // Check locally, to keep a refused command out of the log and to learn the outcome of the previous proposal.
             let command = Arc::clone(&command);
             let trial = self.search(move |store| match store.find_order_result(command.token) {
                 None => store.check_order(&command).map(|()| None),
@@ -126,6 +129,7 @@ impl Service {
                 self.handle.write_encoded(encoded.clone()).await?;
             }
         }
+
         Err(ChangeRefusal::Contended.into())
     }
 

@@ -12,7 +12,7 @@ const SWEEP_POLL: Duration = Duration::from_millis(10);
 const SWEEP_WAIT_MAX: Duration = Duration::from_secs(120);
 
 impl Service {
-    /// Carries out an operation on keys. One that only reads does not enter the log; it is linearizable unless all its ranges
+    /// Executes an operation on keys. A read-only operation bypasses the log; it is linearizable unless all its ranges
     /// are serializable.
     pub(crate) async fn execute(
         &self,
@@ -20,10 +20,12 @@ impl Service {
         op: Op,
     ) -> Result<(OpResult, Header), V3Error> {
         op.validate(self.limits.txn_ops)?;
+
         if op.is_read_only() {
             if !op.is_serializable() {
                 self.barrier().await?;
             }
+
             return self.inspect(|applied| {
                 let counts = &applied.metrics.operations;
                 let started = Instant::now();
@@ -36,6 +38,7 @@ impl Service {
                 Ok(result)
             });
         }
+
         match self.submit(caller, &Operation::Kv(op)).await? {
             (Reply::Kv(result), header) => Ok((result, header)),
             (Reply::Ttl(_) | Reply::Done, _) => unreachable!("an operation on keys has a result"),

@@ -43,7 +43,7 @@ use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
 /// The time without a leader after which [`Service::try_barrier`] does not wait for an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The state that a response describes.
+/// The revision and Raft term reported in a v3 response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
     pub(crate) revision: Revision,
@@ -114,6 +114,7 @@ impl Service {
     ) -> Result<(Reply, Header), V3Error> {
         let (is_tracked, _) = self.check(|store| admit(store, caller, operation)).await?;
         require_author(is_tracked)?;
+
         let V3Written {
             result,
             revision,
@@ -122,7 +123,8 @@ impl Service {
             .handle
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
-        // The store also refuses a write without an author whose key has become tracked meanwhile.
+
+        // Ask for an author after a denial too, because the key may have become tracked since the check above.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

@@ -1,4 +1,4 @@
-//! Watches a running member for damage that only the others show: a store that differs from the majority's.
+//! Detects that a running member's store has diverged from the majority's.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use tracing::warn;
 use crate::consensus::{DriverInput, Handle, InputSender, Role};
 use crate::membership::Membership;
 
-/// What is wrong with such a member.
+/// The description of a diverged store.
 const DAMAGE: &str = "the store differs from that of most members at the same index";
 
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Start a task that ends with the damage for which the member is to be replaced.
+/// Starts a task that returns a description of the damage once the member must be replaced.
 pub(super) fn watch_for_damage(
     handle: &Handle,
     membership: &Membership,
@@ -26,8 +26,8 @@ pub(super) fn watch_for_damage(
     watching
 }
 
-/// Wait until the member is damaged, and the others keep the quorum without it. Returns the damage. Until then it goes on:
-/// a damaged member that votes is better than a cluster without a quorum.
+/// Waits until the member is damaged and its peers have a quorum without it, then returns a description of the damage.
+/// The member keeps running until then, because a damaged voter is better than a lost quorum.
 async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSender) -> String {
     let mut last_reason = String::new();
     loop {
@@ -36,8 +36,9 @@ async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSe
         if !status.outvoted {
             continue;
         }
+
         let reason = if status.role == Role::Leader {
-            // A driver that has ended takes no inputs.
+            // Ignore a send error, which only means that the driver has already stopped.
             let _ = inputs.send(DriverInput::TransferLeadership);
             "it leads, and no other member has taken over".to_owned()
         } else {
@@ -46,6 +47,7 @@ async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSe
                 Err(refusal) => refusal.to_string(),
             }
         };
+
         if reason != last_reason {
             warn!(reason, "the member is damaged and cannot be replaced yet");
             last_reason = reason;

@@ -1,4 +1,4 @@
-//! A member in the server: it is started, serves, and stops.
+//! The lifecycle of a cluster member inside the server: startup, serving and shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ const FORMING_INTERVAL: Duration = Duration::from_millis(20);
 /// The time for the last messages to be sent after everything else has stopped.
 const LAST_MESSAGES_WAIT: Duration = Duration::from_millis(50);
 
-/// Maximum wait at a stop for the writes that withdraw lock calls.
+/// Maximum wait at shutdown for cancelled lock calls to remove their keys.
 const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum wait for a leadership transfer; below `TimeoutStopSec` of the unit.
@@ -61,19 +61,19 @@ pub(super) struct Member {
     handle: Handle,
     listener: Arc<Listener>,
     membership: Membership,
-    /// Looks for members that moved, records the members and the v3 URL, and watches the disk, until this is dropped.
+    /// Background tasks, such as the disk monitor. Dropping the set aborts them.
     tasks: JoinSet<()>,
-    /// Ends with the damage for which the member is to be replaced.
+    /// The task that returns a description of the damage once this member must be replaced.
     damaged: JoinSet<String>,
-    /// Ends if the member must stop in favour of another cluster.
+    /// The task that finishes if this member must stop in favour of another cluster.
     superseded: JoinSet<Failure>,
-    /// Announces this member's addresses to the cluster; none once it has ended.
+    /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     pages: Arc<Pages>,
     /// With managed TLS, clients are served only once the cluster is secured.
     managed: Option<(ManagedTls, Arc<Service>)>,
     stop: watch::Sender<bool>,
-    /// Keeps the directory locked.
+    /// The data directory, locked while this value lives.
     directory: DataDir,
     identity: Identity,
     /// The members that the cluster named when it admitted this one.
@@ -82,18 +82,18 @@ pub(super) struct Member {
     needed_index: Option<u64>,
 }
 
-/// What happens to a running member.
+/// A lifecycle event of a running member.
 pub(super) enum MemberEvent {
     /// The entries that clients need are applied.
     Ready,
-    /// It was removed from the cluster.
+    /// The member was removed from the cluster.
     Removed,
-    /// It is damaged, and the others keep the quorum without it.
+    /// The member's store is damaged, and its peers have a quorum without it.
     Damaged(String),
 }
 
 impl Member {
-    /// Start a member.
+    /// Starts the Raft driver, the peer connections and the background tasks.
     ///
     /// # Errors
     ///
@@ -118,18 +118,22 @@ impl Member {
             boot,
             named_members,
         } = prepared;
+
         let disk = directory.disk();
         let stats: Arc<Stats> = Arc::default();
         let local = access.identify(&directory, &member.clone().into())?;
         let policy = admission_policy(config, &directory, access);
         let members: Vec<_> = store.members().chain(&named_members).cloned().collect();
+
         let mut start = Start::new(store, &recovered);
         start.keeps_history = config.etcd3.auto_compaction.is_some();
-        let (handle, inputs) = (start.handle(), start.input_sender());
+        let handle = start.handle();
+        let inputs = start.input_sender();
         let inbox = inbox(inputs.clone(), disk.clone(), HistoryLimits::from(config));
         let known = KnownMembers::new(start.removed_ids());
         let mut peers = peers(&local, &known, thread, &inbox, &disk, &stats);
         peers.set_members(&members);
+
         let membership = Membership::new(cluster, handle.clone(), local.clone(), known.clone());
         let reports = Reports::new(handle.clone(), local.clone(), reporter.clone());
         if let Some(former) = read_own_record(&directory)?.filter(|own| own.name != member.name) {
@@ -139,6 +143,7 @@ impl Member {
             .with_reports(reports.clone())
             .with_etcd3(config.is_etcd3)
             .with_policy(&policy);
+
         let for_hosts = (managed.as_ref()).map(|own| (own.tls.clone(), administration.clone()));
         let service = Service::with_tls(handle.clone(), config.etcd3.limits, for_hosts);
         service.connect_coordinator(&administration);
@@ -151,6 +156,7 @@ impl Member {
         let answers = answers
             .with_static_list(config.cluster_size.map_or(&[], |_| &config.peers))
             .with_presence(managed.is_some().then(|| handle_presence(service.clone())));
+
         let superseded =
             OtherClusters::start(config, access, &handle, &known, &directory, &member)?;
         let search = Search::new(config, &local, member.clone().into())?;
@@ -162,6 +168,7 @@ impl Member {
         }
         let path = directory.path().to_path_buf();
         tasks.spawn(disk_watch::watch(path, handle.metrics(), inputs));
+
         let handlers = handlers(inbox, &disk, &handle, answers);
         let listener = Listener::new(local, known, stats.clone(), handlers);
         let save: SaveSnapshot = Arc::new(move |meta, image| write_snapshot(&disk, meta, image));
@@ -171,10 +178,12 @@ impl Member {
             .run(settings, recovered, wal, peers, save, thread.runtime())
             .map_err(|error| error.to_string())?;
         access.port.serve(listener.clone());
+
         let announcing = tokio::spawn(membership.clone().announce(member.clone()));
         let (stop, stopped) = watch::channel(false);
         let policy = super::connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
+
         tasks.spawn(service.clone().follow_withdrawals());
         tasks.spawn(service.clone().keep_evicting());
         tasks.spawn(service.clone().follow_returns(reports));
@@ -188,6 +197,7 @@ impl Member {
         if let Some(rule) = config.etcd3.auto_compaction {
             tasks.spawn(service.clone().compact_automatically(rule));
         }
+
         Ok(Self {
             managed: managed.map(|managed| (managed, service.clone())),
             pages: Pages::with_service(service, description, administration, policy),
@@ -207,24 +217,22 @@ impl Member {
         })
     }
 
-    /// Shows this state of the takeover or the restore at its peer port, for the hosts that start later.
+    /// Publishes the progress of an etcd migration or a restore on the peer port, for hosts that start later.
     pub(super) fn follow_takeover(&mut self, state: watch::Receiver<Bytes>) {
         self.membership.takeover = Some(state);
     }
 
     /// Has the cluster record the URL of `-v3-addr`, and the client URLs if there are several.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
-        let (service, id) = (
-            Service::new(self.handle(), V3Limits::default()),
-            self.identity.id,
-        );
+        let service = Service::new(self.handle(), V3Limits::default());
+        let id = self.identity.id;
         self.tasks
             .spawn(service.clone().announce_v3_url(id, v3_url));
         self.tasks
             .spawn(service.announce_client_urls(id, client_urls));
     }
 
-    /// The handle on its driver and its store.
+    /// Returns a handle to the member's driver and store.
     pub(super) fn handle(&self) -> Handle {
         self.handle.clone()
     }
@@ -245,7 +253,7 @@ impl Member {
         Endpoint::Member(Port::Peer(pages), self.pages.clone())
     }
 
-    /// Wait for what happens next.
+    /// Waits until the member becomes ready, is removed or is found damaged.
     ///
     /// # Errors
     ///
@@ -253,7 +261,7 @@ impl Member {
     /// - [`Failure::Other`]: the disk failed, the driver stopped, or another member has this one's name or address.
     pub(super) async fn next_event(&mut self) -> Result<MemberEvent, Failure> {
         let event = self.wait_for_event().await;
-        // Whatever else failed because of it, a restart must not follow: it might found an empty cluster.
+        // Report a vanished directory ahead of any other error, to prevent a restart that might found an empty cluster.
         self.handle.metrics().check_log().map_err(|vanished| {
             Failure::Directory(format!(
                 "{vanished}. This member has stopped. Put the directory back or restore a backup (etcdctl snapshot \
@@ -284,6 +292,7 @@ impl Member {
                     None => std::future::pending().await,
                 }
             };
+
             tokio::select! {
                 ended = self.running.ended() => return match ended.map_err(|error| error.to_string())? {
                     End::Removed => Ok(MemberEvent::Removed),
@@ -314,6 +323,7 @@ impl Member {
         if leader() != Some(me) {
             return;
         }
+
         let transfer = async {
             while leader().is_none_or(|leader| leader == me) && self.has_linked_voter() {
                 self.running.transfer_leadership();
@@ -332,12 +342,12 @@ impl Member {
         voters.any(|id| self.listener.is_linked(id))
     }
 
-    /// Ask its watches, requests and idle connections to end.
+    /// Signals watches, requests and idle connections to end.
     pub(super) fn end_requests(&self) {
         if let Some(announcing) = &self.announcing {
             announcing.abort();
         }
-        // Without a server there are no connections.
+        // Ignore a send error, which only means that there are no connections to stop.
         let _ = self.stop.send(true);
     }
 
@@ -358,11 +368,11 @@ impl Member {
         }
     }
 
-    /// Stop its part in the cluster, before [`Member::into_remains`].
+    /// Stops the Raft driver. Call this before [`Member::into_remains`].
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: it failed before.
+    /// [`Failure::Other`]: the driver had already failed.
     pub(super) async fn stop_driver(&mut self) -> Result<(), Failure> {
         let stopped = self.running.stop().await;
         stopped
@@ -370,11 +380,11 @@ impl Member {
             .map_err(|error| error.to_string().into())
     }
 
-    /// Stop it after its requests have ended.
+    /// Stops the driver and closes the peer listener. Call this after requests have ended.
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: it failed before.
+    /// [`Failure::Other`]: the driver had already failed.
     pub(super) async fn stop(mut self) -> Result<(), Failure> {
         let stopped = self.running.stop().await;
         tokio::time::sleep(LAST_MESSAGES_WAIT).await;
@@ -383,13 +393,14 @@ impl Member {
         Ok(())
     }
 
-    /// What remains of a member that was removed or is damaged: its directory, its identity, and the other members.
+    /// Consumes a removed or damaged member, and returns its directory, its identity and the list of its peers.
     pub(super) fn into_remains(self) -> (DataDir, Identity, MemberList) {
         self.end_requests();
         self.listener.close();
+
         let mut list = self.membership.member_list();
         if list.members.is_empty() {
-            // It has not received any data of the cluster.
+            // Fall back to the members named at admission, because no cluster data has arrived yet.
             list.members = self.named_members;
         }
         list.members.retain(|other| other.id != self.identity.id);
@@ -397,8 +408,8 @@ impl Member {
     }
 }
 
-/// What a host may show this member to join. The token is the one by which this member came to its cluster, whatever the
-/// options name now. It is revoked by managed TLS, or by a secret in a file and options without a token.
+/// Returns the credentials that this member accepts from joining hosts. The discovery token is the stored one, even if the
+/// options now name another. Managed TLS revokes the token, and so does a secret file without `-discovery`.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
@@ -417,13 +428,13 @@ fn admission_policy(
     }
 }
 
-/// Record the members of the cluster whenever they change, for a start with a damaged log.
+/// Saves the member list whenever it changes, so that a member with a damaged log can still find its peers.
 async fn record_members(known: Arc<KnownMembers>, disk: RealDisk, cluster: ClusterId) {
     let mut members = known.members();
     loop {
         let list = members.borrow_and_update().clone();
         let disk = disk.clone();
-        // Without data of the cluster there is no list yet.
+        // Skip an empty list, which only means that no cluster data has arrived yet.
         if !list.is_empty() {
             let kept = spawn_blocking(move || keep_members(&disk, cluster, &list)).await;
             if let Ok(Err(error)) = kept {
@@ -436,7 +447,7 @@ async fn record_members(known: Arc<KnownMembers>, disk: RealDisk, cluster: Clust
     }
 }
 
-/// What the member does with what its peers send.
+/// Builds the handlers for messages, snapshots and requests from peers.
 fn handlers(inbox: Inbox, disk: &RealDisk, handle: &Handle, answers: Answers) -> Handlers {
     Handlers {
         inbox,
@@ -447,7 +458,7 @@ fn handlers(inbox: Inbox, disk: &RealDisk, handle: &Handle, answers: Answers) ->
     }
 }
 
-/// The connections to other members; there are none yet.
+/// Creates an empty set of peer connections.
 fn peers(
     local: &Local,
     known: &Arc<KnownMembers>,
@@ -472,7 +483,7 @@ fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }
 
-/// Whether a member leads in a term, as far as the member behind `handle` knows.
+/// Returns a callback that checks whether a member is the leader in a term, according to the local Raft status.
 fn is_leader(handle: Handle) -> IsLeader {
     Arc::new(move |id, term| {
         let status = handle.applied().raft_status;
@@ -480,12 +491,12 @@ fn is_leader(handle: Handle) -> IsLeader {
     })
 }
 
-/// The leader, as far as the member behind `handle` knows.
+/// Returns a callback that reads the leader from the local Raft status.
 fn current_leader(handle: Handle) -> CurrentLeader {
     Arc::new(move || handle.applied().raft_status.leader)
 }
 
-/// The settings of a member's part in the cluster.
+/// Builds the consensus settings from the member's configuration.
 fn settings(
     config: &MemberConfig,
     cluster: ClusterId,
@@ -500,7 +511,7 @@ fn settings(
     Ok(settings)
 }
 
-/// What the pages show of this member.
+/// Builds the description of this member for the HTTP endpoints.
 fn describe(
     config: &MemberConfig,
     cluster: ClusterId,
@@ -520,8 +531,8 @@ fn describe(
     }
 }
 
-/// The index of the entry that must be applied before clients are served: the last one known to be committed, and for
-/// a single voter the last one. A member without data needs the leader's snapshot.
+/// Returns the log index that must be applied before clients are served: the commit index, or the last index for a
+/// single voter. The result is at least 1, so a member without data waits for the leader's snapshot.
 fn needed_index(prepared: &PreparedMember) -> u64 {
     let recovered = &prepared.recovered;
     let last = recovered.entries.last().map_or(0, |entry| entry.index);
@@ -530,6 +541,7 @@ fn needed_index(prepared: &PreparedMember) -> u64 {
         .entries
         .iter()
         .any(|entry| entry.kind == EntryKind::Membership);
+
     let known = if is_single_voter && !has_changed {
         last
     } else {
@@ -543,6 +555,7 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
     while handle.applied().raft_index < index {
         tokio::time::sleep(APPLIED_INTERVAL).await;
     }
+
     let mut reported = String::new();
     while let Some(missing) = list_missing_voters(handle) {
         if missing != reported {
@@ -558,8 +571,9 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
 
 /// Waits until the cluster has the new name of a renamed member: before that, its agents would not find their drain.
 async fn wait_for_name(handle: &Handle, own: &Identity) {
-    let is_pending =
-        || (handle.applied().store.member(own.id)).is_some_and(|it| it.name != own.name);
+    let is_pending = || {
+        (handle.applied().store.member(own.id)).is_some_and(|recorded| recorded.name != own.name)
+    };
     if is_pending() {
         systemd::status("waiting for a leader, to record the new name");
     }

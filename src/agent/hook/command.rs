@@ -61,11 +61,11 @@ pub(crate) struct CommandSpec {
     pub(crate) words: Vec<OsString>,
     /// Additional environment variables.
     pub(crate) environment: Vec<(String, String)>,
-    /// The user it runs as; none for the user of this process.
+    /// The user that runs the command; `None` for the user of this process.
     pub(crate) user: Option<User>,
-    /// Whether the event is written to its stdin, as JSON.
+    /// Whether the event is written to the command's stdin, as JSON.
     pub(crate) json: bool,
-    /// The longest time it may run.
+    /// The time after which the command is terminated.
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -74,9 +74,9 @@ pub(crate) struct CommandSpec {
 pub(super) struct Input {
     /// Variables that the environment of the command's specification may override.
     pub(super) context: Vec<(&'static str, String)>,
-    /// Variables that it may not override.
+    /// Variables that take precedence over the command's configured environment.
     pub(super) variables: Variables,
-    /// Written to stdin; none for an empty one.
+    /// The data for the command's stdin; `None` for `/dev/null`.
     pub(super) stdin: Option<Bytes>,
     /// The recipient of a copy of the output.
     pub(super) tail: Option<OutputTail>,
@@ -94,7 +94,7 @@ pub(crate) enum CommandMissing {
 }
 
 impl CommandSpec {
-    /// The command's name for messages.
+    /// Returns the program name, for messages.
     pub(super) fn name(&self) -> String {
         let first = self.words.first();
         first.map_or_else(String::new, |word| word.to_string_lossy().into_owned())
@@ -110,6 +110,7 @@ impl CommandSpec {
         let Some(word) = self.words.first() else {
             return Ok(());
         };
+
         let name = self.name();
         let (exists, is_executable) = if name.contains('/') {
             let path = PathBuf::from(word);
@@ -120,6 +121,7 @@ impl CommandSpec {
             let any = found.into_iter().any(|path| is_executable(&path));
             (any, any)
         };
+
         match (exists, is_executable) {
             (_, true) => Ok(()),
             (true, false) => Err(CommandMissing::NotExecutable(name)),
@@ -131,25 +133,25 @@ impl CommandSpec {
 /// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It exited with this code.
+    /// The command exited with this code.
     Exited(i32),
-    /// This signal ended it, which was not sent by this process.
+    /// The command was killed by a signal that this process did not send.
     Signalled(i32),
-    /// It ran longer than this and was terminated.
+    /// The command exceeded this timeout and was terminated.
     TimedOut(Duration),
-    /// It was terminated because the whole process is stopping.
+    /// The command was terminated because this process is stopping.
     Stopped,
-    /// It was not started.
+    /// The command could not be started.
     NotStarted { found: bool, cause: String },
 }
 
 impl Outcome {
-    /// Whether the change is handled.
+    /// Returns whether the command exited with code 0.
     pub(super) fn is_success(&self) -> bool {
         *self == Self::Exited(0)
     }
 
-    /// The exit code that a shell would return for it.
+    /// Returns the exit code that a shell would report for this outcome.
     pub(super) fn code(&self) -> u8 {
         match self {
             Self::Exited(code) => u8::try_from(*code).unwrap_or(u8::MAX),
@@ -182,7 +184,7 @@ impl fmt::Display for Outcome {
 }
 
 impl Outcome {
-    /// The outcome in a few words, for a status line.
+    /// Describes the outcome in a few words, for a status line.
     pub(super) fn summary(&self) -> String {
         match self {
             Self::Exited(code) => format!("exit {code}"),
@@ -200,7 +202,7 @@ fn is_executable(path: &Path) -> bool {
         .is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }
 
-/// Run a command until it has ended.
+/// Runs a command until it exits, times out or is terminated at shutdown.
 pub(super) async fn run(
     spec: Arc<CommandSpec>,
     input: Input,
@@ -217,17 +219,21 @@ pub(super) async fn run(
             };
         }
     };
-    let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+
+    let stdout = child.stdout.take();
+    let stderr = child.stderr.take();
     let waiting = wait(child, &spec, &event, stage);
     let Some(tail) = tail else {
         return waiting.await;
     };
+
     let has_ended = watch::Sender::new(false);
     let waiting = async {
         let outcome = waiting.await;
         has_ended.send_replace(true);
         outcome
     };
+
     let stdout = tail.relay(stdout, io::stdout(), has_ended.subscribe());
     let stderr = tail.relay(stderr, io::stderr(), has_ended.subscribe());
     Box::pin(async { tokio::join!(waiting, stdout, stderr).0 }).await
@@ -244,6 +250,7 @@ async fn wait(
         .and_then(|id| i32::try_from(id).ok())
         .map(Pid::from_raw);
     let stdin = child.stdin.take();
+
     let outcome = tokio::select! {
         status = child.wait() => return to_outcome(status),
         () = write_event(stdin, event) => Outcome::Stopped,
@@ -260,6 +267,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     };
     let mut words = words.into_iter();
     let mut command = Command::new(words.next().unwrap_or_default());
+
     let stdin = match input.stdin {
         Some(_) => Stdio::piped(),
         None => Stdio::null(),
@@ -268,22 +276,27 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     if input.tail.is_some() {
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
     }
+
     use_own_api(&mut command);
     for name in NOT_INHERITED {
         command.env_remove(name);
     }
     if let Some(user) = &spec.user {
         command.envs(user.environment());
-        for name in CREDENTIALS.iter().filter(|_| user.is_other) {
-            command.env_remove(name);
+        if user.is_other {
+            for name in CREDENTIALS {
+                command.env_remove(name);
+            }
         }
     }
+
     command.envs(input.context);
     command.envs(spec.environment.iter().map(|(name, value)| (name, value)));
     for (name, _) in &input.variables.left_out {
         command.env_remove(name);
     }
     command.envs(input.variables.set);
+
     with_original_limit(|| command.spawn())
 }
 
@@ -304,7 +317,7 @@ async fn sleep(timeout: Option<Duration>) {
     }
 }
 
-/// Terminate a command and its process group. Gives an outcome if the command had succeeded all the same.
+/// Terminates a command and its process group. Returns an outcome only if the command still exited successfully.
 async fn terminate(
     child: &mut Child,
     group: Option<Pid>,
@@ -316,17 +329,19 @@ async fn terminate(
         () = tokio::time::sleep(KILL_AFTER) => None,
         _ = stage.wait_for(|stage| *stage >= Stage::Killing) => None,
     };
-    // Children of the command may still run when the command has ended.
+
+    // Kill the group even if the command has exited, because its children may still be running.
     send_signal(group, Signal::SIGKILL);
     let status = match status {
         Some(status) => status,
         None => child.wait().await,
     };
+
     let outcome = to_outcome(status);
     outcome.is_success().then_some(outcome)
 }
 
-/// Fails only if no process of the group is left.
+/// Signals a process group. Ignores errors, because the group may already be gone.
 fn send_signal(group: Option<Pid>, signal: Signal) {
     if let Some(group) = group {
         let _ = killpg(group, signal);

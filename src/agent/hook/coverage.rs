@@ -7,18 +7,18 @@ use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use crate::client::{Client, Error, Get};
 use crate::fleet::rollout::Gap;
 
-/// The keys that a listing has.
+/// The part of a hook's keys that a listing covers, given the user's read permissions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Coverage {
     #[default]
     Whole,
-    /// In v3, those below the hook's key, which itself may not be read. This is the usual permission.
+    /// In v3, the keys below the hook's key; the key itself is not readable. This is the usual permission.
     Prefix,
-    /// In v3, those below the hook's key, which may be read, but not in one range with them.
+    /// In v3, the keys below the hook's key; the key itself is readable only in a separate request.
     Below,
     /// In v3, only the hook's key.
     Own,
-    /// In v2, some of those below the hook's key.
+    /// In v2, a subset of the keys below the hook's key.
     Part,
 }
 
@@ -56,7 +56,7 @@ impl Coverage {
         ))
     }
 
-    /// Returns those of the keys that a listing lacks which it would lack even if they exist.
+    /// Returns the keys in `missing` that may still exist, because permissions hide them from the listing.
     ///
     /// # Errors
     ///

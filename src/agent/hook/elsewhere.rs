@@ -1,4 +1,4 @@
-//! The keys that a hook without any may have meant: in the other keyspace, or with the other spelling of the leading slash.
+//! Hints for a hook that finds no keys: searches the other API's keyspace, and with or without the leading slash.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::v3;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::{Client, Error, Get};
 
-/// The timeout for each place.
+/// The timeout for checking whether one candidate path has keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the warning for a hook that has no keys while another place has some.
@@ -28,10 +28,12 @@ pub(crate) async fn find_if_empty(
     }
 }
 
-/// Does the same for a hook that is known to have no keys.
+/// Returns a warning if keys exist in the other keyspace, or with the leading slash added or removed.
 pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<String>, ReadError> {
     let name = subject.key.trim_start_matches('/');
-    let (absolute, relative) = (format!("/{name}"), name.to_owned());
+    let absolute = format!("/{name}");
+    let relative = name.to_owned();
+
     for (api, key) in [
         (Api::V3, absolute.clone()),
         (Api::V3, relative),
@@ -46,9 +48,10 @@ pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<St
             && !other.key.is_empty()
             && has_keys(client, &other).await? == Some(true)
         {
-            let (own, api) = (subject.api.name(), api.name());
+            let hook_api = subject.api.name();
+            let api = api.name();
             return Ok(Some(format!(
-                "no {own} key is at {:?}, but the {api} keyspace has keys at {:?}; if these are meant, use that key with api: {api}",
+                "no {hook_api} key is at {:?}, but the {api} keyspace has keys at {:?}; if these are meant, use that key with api: {api}",
                 subject.key, other.key
             )));
         }
@@ -75,6 +78,7 @@ pub(crate) async fn has_keys(
             Err(error) => Err(ReadError::from(error)),
         }
     };
+
     match timeout(TIMEOUT, reading).await {
         Ok(Err(error)) if error.is_unavailable() => Err(error),
         Ok(found) => Ok(found.ok()),

@@ -14,11 +14,11 @@ const VARIABLE_BYTES_MAX: usize = (128 << 10) - 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Variables {
     pub(super) set: Vec<(&'static str, String)>,
-    /// Those that cannot be set, each with the reason; they must not be inherited either.
+    /// The variables that cannot be set, each with the reason. The command must not inherit them either.
     pub(super) left_out: Vec<(&'static str, &'static str)>,
 }
 
-/// The variables for a change. One without a value is empty.
+/// Returns the `ETCD_WATCH_*` variables for a change. An absent value becomes an empty string.
 pub(super) fn variables(change: &Change, api: Api) -> Variables {
     let event = &change.event;
     let node = &event.node;
@@ -26,7 +26,8 @@ pub(super) fn variables(change: &Change, api: Api) -> Variables {
     let is_directory = node.dir || before.is_some_and(|before| before.dir);
     let ttl = node.ttl.map(|ttl| ttl.to_string());
     let previous = before.and_then(|before| before.value.clone());
-    let all = [
+
+    let candidates = [
         ("ETCD_WATCH_ACTION", event.action.clone()),
         ("ETCD_WATCH_KEY", node.key.clone()),
         ("ETCD_WATCH_VALUE", node.value.clone().unwrap_or_default()),
@@ -35,9 +36,10 @@ pub(super) fn variables(change: &Change, api: Api) -> Variables {
         ("ETCD_WATCH_TTL", ttl.unwrap_or_default()),
         ("ETCD_WATCH_DIR", is_directory.to_string()),
     ];
+
     let is_binary = |node: &Node| api == Api::V3 && node.value.is_none();
     let mut variables = Variables::default();
-    for (name, value) in all {
+    for (name, value) in candidates {
         if name == "ETCD_WATCH_VALUE" && event.action != "delete" && is_binary(node)
             || name == "ETCD_WATCH_PREV_VALUE" && before.is_some_and(is_binary)
         {
@@ -53,13 +55,14 @@ pub(super) fn variables(change: &Change, api: Api) -> Variables {
     variables
 }
 
-/// The variables for any command of a hook: its name, the members, and the cluster's id if a member has told it.
+/// Returns the variables that every hook command gets: the hook name, the member URLs and the cluster ID, if known.
 pub(super) fn hook_variables(name: &str, client: &Client) -> Vec<(&'static str, String)> {
     let mut members = client.members();
     members.retain(|member| {
         !member.is_socket() || client.is_local() || Path::new(&member.host).exists()
     });
-    // etcdctl prefers a socket at any position; scripts expect the first URL to be HTTP.
+
+    // List sockets last, because scripts expect the first URL to be HTTP. etcdctl prefers a socket at any position.
     members.sort_by_key(Address::is_socket);
     let members: Vec<String> = members.iter().map(Address::url).collect();
     vec![

@@ -38,18 +38,22 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // An index of the previous cluster means nothing here.
-        status.index.take_if(|_| hold.is_some());
+        // Clear the index, because it belongs to the previous cluster.
+        if hold.is_some() {
+            status.index = None;
+        }
         std::mem::replace(&mut status.held, hold.cloned())
     });
+
     let Some(hold) = hold else {
-        // If it stays, it still names only this cluster.
+        // Ignore errors: a leftover file only accepts a cluster that the operator has already accepted.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");
         }
         return;
     };
+
     notify.mark_started(name);
     if before.as_ref() != Some(hold) {
         let example = hold
@@ -75,14 +79,13 @@ pub(crate) fn accept_cluster(
     if let Some(name) = names.iter().find(|name| !is_held(name)) {
         return Err(AcceptError::NotHeld(name.clone()));
     }
+
     let mut accepted = Vec::new();
     for (name, hook) in hooks {
-        if let Some(hold) = hook
-            .held
-            .filter(|_| names.is_empty() || names.contains(&name))
-        {
+        let is_selected = names.is_empty() || names.contains(&name);
+        if is_selected && let Some(hold) = hook.held {
             let path = directory.join(format!("{name}.{ACCEPT}"));
-            // The hooks may run as another user.
+            // Make the file world-readable, because the hooks may run as another user.
             atomic_file::write(&path, hold.cluster.as_bytes(), 0o644)
                 .map_err(|error| AcceptError::File(path, error))?;
             accepted.push(name);

@@ -13,13 +13,13 @@ use crate::client::error_code::NOT_FOUND;
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
 
-/// The number of reads of a member whose store is behind; then the store counts as another one.
+/// The maximum number of reads from a lagging member. If it is still behind, its store is treated as replaced.
 const READS_MAX: usize = 5;
 
-/// The time between two of these reads.
+/// The delay before reading from a lagging member again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The keys that exist, at an index of at least `at_least` if the store gets there in time.
+/// Lists the subject's keys. In v2, waits a few seconds for a lagging store to reach index `at_least`.
 ///
 /// # Errors
 ///
@@ -35,11 +35,12 @@ pub(super) async fn read(
         listing.coverage = coverage;
         return Ok(listing);
     }
-    // A range is linearizable: a later one would not be from a more recent member.
+
+    // Do not retry in v3: the read is linearizable, so it cannot be stale.
     Ok(Listing::from_range(v3::read(client, subject, 0).await?))
 }
 
-/// Returns the same as [`read_node`], and the part of the keys that the node has.
+/// Reads a v2 subtree. Returns the store's index, the root node, and how much of the subtree the user may read.
 ///
 /// # Errors
 ///
@@ -51,7 +52,8 @@ pub(super) async fn read_tree(
 ) -> Result<(u64, Option<Node>, Coverage), Error> {
     let may_read_all =
         async || Ok::<_, Error>(!subject.recursive || client.may_read_below(&subject.key).await?);
-    // The rights may change during the read.
+
+    // Check permissions both before and after the read, because they may change during it.
     let was_permitted = may_read_all().await?;
     let (index, node) = read_node(client, subject, at_least).await?;
     let is_file = node.as_ref().is_some_and(|node| !node.dir);
@@ -63,8 +65,7 @@ pub(super) async fn read_tree(
     Ok((index, node, coverage))
 }
 
-/// The index of the store, at least `at_least` if it gets there in time, and the node of the key with all nodes below
-/// it; none if it does not exist.
+/// Returns the store's index and the subject's v2 node, if it exists. Retries a few times while the index is below `at_least`.
 ///
 /// # Errors
 ///
@@ -85,8 +86,8 @@ async fn read_node(
     Ok(found)
 }
 
-/// The v2 keys that exist, oldest first, each as a change with the action `set`, and the index of the store they
-/// were read at, which is at least `at_least` if the store gets there in time.
+/// Returns the store's index and the existing v2 keys as `set` changes, oldest first.
+/// Retries a few times while the index is below `at_least`.
 ///
 /// # Errors
 ///
@@ -104,13 +105,14 @@ pub(crate) async fn list_changes(
 }
 
 async fn read_once(client: &Client, subject: &Subject) -> Result<(u64, Option<Node>), Error> {
-    // To a quorum read, etcd 0.4 responds with the key's index instead of the store's.
+    // Use a quorum read only with oxetcd, because etcd 0.4 would return the key's index instead of the store's.
     let quorum = client.send(&Request::page("/version")).await?.is_oxetcd;
     let get = Get {
         recursive: subject.recursive,
         quorum,
         ..Get::default()
     };
+
     let answer = client.send(&get.request(&subject.key)).await?;
     match answer.event() {
         Ok(event) => {

@@ -30,7 +30,7 @@ pub(super) struct Lookout {
 
 #[derive(Clone)]
 struct Reporter {
-    /// None for `exec-watch`.
+    /// The hook's name; `None` for `exec-watch`.
     name: Option<String>,
     subjects: Vec<Subject>,
     notify: Rc<Notify>,
@@ -54,8 +54,11 @@ impl Lookout {
         };
         reporter.update(|status| {
             status.unknown_services.clear();
-            (status.unreadable, status.elsewhere, status.omitted_keys) = (None, None, 0);
+            status.unreadable = None;
+            status.elsewhere = None;
+            status.omitted_keys = 0;
         });
+
         let (is_empty, receiver) = watch::channel(false);
         let search = reporter.clone().search(Arc::clone(client), receiver);
         Self {
@@ -105,7 +108,8 @@ impl Reporter {
                         found = find_if_empty(&client, subject).await;
                     }
                 }
-                // The hook itself reports an outage.
+
+                // Ignore errors, because the hook itself reports an outage.
                 if let Ok(text) = found {
                     self.warn(|status| &mut status.elsewhere, text);
                 }
@@ -116,8 +120,9 @@ impl Reporter {
                     break;
                 }
             }
+
             self.warn(|status| &mut status.elsewhere, None);
-            // A queue of work is empty again and again.
+            // Pause between searches, because keys used as a work queue become empty very often.
             sleep(SEARCH_AFTER).await;
         }
     }

@@ -34,14 +34,14 @@ pub(super) struct Notify {
     directory: Option<PathBuf>,
     /// The last status line that systemd was sent.
     sent: RefCell<String>,
-    /// None for `exec-watch`.
+    /// The publisher of the status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
     /// The signal of a change that must not wait for the regular report, such as that of a follower.
     urgent_change: tokio::sync::Notify,
 }
 
 impl Notify {
-    /// For these watches, with status files in `directory`.
+    /// Creates a reporter for the named watches, with status files in `directory`.
     pub(super) fn new(names: impl Iterator<Item = String>, directory: Option<&Path>) -> Self {
         Self {
             missing: RefCell::new(names.collect()),
@@ -63,17 +63,19 @@ impl Notify {
     /// Records that the hooks end, and whether the process was told to stop.
     pub(super) async fn finish(&self, is_stopped: bool) {
         for (name, status) in self.hooks.borrow_mut().iter_mut() {
-            (status.process, status.should_run) = (None, !is_stopped);
+            status.process = None;
+            status.should_run = !is_stopped;
             self.changed.borrow_mut().insert(name.clone());
         }
+
         self.publish();
         if let Some(publisher) = &self.publisher {
             publisher.finish().await;
         }
     }
 
-    /// One watch has its start index, or has failed. From then on it misses no change, whether a member can
-    /// be reached or not. READY=1 is sent with the last one.
+    /// Records that a watch has failed, or knows its start index and so can no longer miss a change.
+    /// Sends READY=1 once this is true of all watches.
     pub(super) fn mark_started(&self, name: &str) {
         let mut missing = self.missing.borrow_mut();
         if missing.remove(name) && missing.is_empty() {
@@ -121,6 +123,7 @@ impl Notify {
         if self.directory.is_none() && std::env::var_os("NOTIFY_SOCKET").is_none() {
             return std::future::pending().await;
         }
+
         let limit = sd_notify::watchdog_enabled();
         let every = limit.map_or(REPORT_EVERY, |limit| REPORT_EVERY.min(limit / 2));
         let mut clock = aligned_interval(every.max(Duration::from_millis(1)));
@@ -139,9 +142,9 @@ impl Notify {
         }
     }
 
-    /// Report what changed.
+    /// Sends status changes to systemd, the status files and the daemon.
     pub(super) fn report(&self) {
-        // A cause may quote a server, and a second line would be another message to systemd.
+        // Remove newlines, which a quoted server error may contain: systemd would read a second line as another message.
         let line = self.line().replace('\n', " ");
         if *self.sent.borrow() != line {
             send(&[NotifyState::Status(&line)]);
@@ -155,14 +158,17 @@ impl Notify {
         let Some(directory) = &self.directory else {
             return;
         };
+
         let hooks = self.hooks.borrow();
         let mut items = status::to_items(&hooks);
         let to_path = |name: &str| directory.join(format!("{name}{EXTENSION}"));
-        // The holder of a hook's lock takes the status over at any time. Without one, the first process keeps it.
+
+        // Leave another process's status file alone, unless this process holds the hook's lock.
         let is_foreign = |name: &str| {
-            !hooks.get(name).is_some_and(|own| own.has_lock)
+            !hooks.get(name).is_some_and(|hook| hook.has_lock)
                 && status::read(&to_path(name)).is_some_and(|status| status.is_foreign())
         };
+
         let mut changed = self.changed.take();
         changed.extend(hooks.keys().filter(|name| is_foreign(name)).cloned());
         for name in changed {
@@ -174,11 +180,12 @@ impl Notify {
             } else {
                 std::fs::remove_file(to_path(&name)).is_ok()
             };
-            // A status is of no consequence to the hooks; the next report tries again.
+            // Retry with the next report instead of failing, because hooks do not depend on their status files.
             if !is_written && hooks.contains_key(&name) {
                 self.changed.borrow_mut().insert(name);
             }
         }
+
         if let Some(publisher) = &self.publisher {
             publisher.set(items);
         }
@@ -217,6 +224,6 @@ pub(super) fn send_stopping() {
 }
 
 fn send(state: &[NotifyState<'_>]) {
-    // Fails without systemd, and no decision depends on it.
+    // Ignore errors, because the process may run without systemd.
     let _ = sd_notify::notify(state);
 }

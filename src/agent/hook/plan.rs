@@ -19,9 +19,9 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 /// The plan of one hook.
 #[derive(Clone)]
 pub(crate) enum HookPlan {
-    /// Its command runs for each change.
+    /// An event hook, which runs its command for each change.
     Events(Plan),
-    /// It keeps files, or a service, in line with the keys.
+    /// A state hook, which keeps files or a service in sync with the keys.
     State(Box<StatePlan>),
 }
 
@@ -57,10 +57,10 @@ pub(crate) enum OnFailure {
 /// A hook that cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
-    /// Its file was refused.
+    /// The hook's file is unreadable, unsafe or invalid.
     #[error("{0}")]
     File(HookError),
-    /// It cannot run as the user that the file names; the hook's name and the reason.
+    /// The configured user cannot be used. Holds the hook's name and the reason.
     #[error("{0}: error: {1}")]
     User(String, UserError),
 }
@@ -76,7 +76,7 @@ impl HookPlan {
         Self::new(name, &hook, hooks.path(), state)
     }
 
-    /// The plan of a hook whose file is in `directory` and whose state file is in `state`.
+    /// Builds the plan of a hook whose file is in `directory` and whose state file is in `state`.
     ///
     /// # Errors
     ///
@@ -98,7 +98,7 @@ impl HookPlan {
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
     }
 
-    /// Returns the plan for one run. That of a changed hook from a key depends on the version that last passed.
+    /// Returns the plan for one run. For an edited hook stored in a key, the plan also depends on its last good version.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 
@@ -111,7 +111,7 @@ impl HookPlan {
         plan
     }
 
-    /// The command.
+    /// Returns the hook's command and its execution settings.
     pub(crate) fn spec(&self) -> &CommandSpec {
         match self {
             Self::Events(plan) => &plan.spec,
@@ -161,7 +161,7 @@ impl Plan {
 }
 
 impl CommandSpec {
-    /// The command of a hook.
+    /// Builds a hook's command, looking up its user and applying the default timeout.
     fn from_hook(hook: &Hook) -> Result<Self, UserError> {
         Ok(Self {
             words: hook.words.iter().map(OsString::from).collect(),

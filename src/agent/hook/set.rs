@@ -19,11 +19,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The hooks that a process runs.
 pub(crate) struct HookSet {
-    /// The directory of their files.
+    /// The directory of the hook files.
     pub(crate) directory: PathBuf,
-    /// Their names; none for all files of the directory.
+    /// The names of the hooks to run; `None` for all hooks in the directory.
     pub(crate) names: Option<Vec<String>>,
-    /// The directory of their state and status files.
+    /// The directory of the hooks' state and status files.
     pub(crate) state: PathBuf,
 }
 
@@ -49,6 +49,7 @@ impl HookSet {
         let hooks = HookDirectory::open(&self.directory);
         let hooks = hooks.map_err(|error| refuse(PlanError::File(error))).ok()?;
         let names = self.names.as_deref().unwrap_or(hooks.names());
+
         let mut loaded = LoadedHooks::new();
         for name in names {
             let hook = hooks.read(name).map_err(PlanError::File).and_then(|hook| {
@@ -61,8 +62,8 @@ impl HookSet {
     }
 }
 
-/// Tells when to read the files of the hooks again: at SIGHUP, and when one has changed and was not changed since the
-/// last poll, so that a file is not read while it is written.
+/// The trigger for reloading hook files: SIGHUP, or a file change that has been stable for one poll interval.
+/// The wait avoids reading a half-written file.
 pub(super) struct Changes {
     directory: PathBuf,
     hangup: Signal,
@@ -94,6 +95,7 @@ impl Changes {
                 }
                 _ = self.clock.tick() => {}
             }
+
             let files = HookDirectory::signature(&self.directory);
             let is_settled = files == self.last;
             self.last = files;

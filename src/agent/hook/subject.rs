@@ -1,13 +1,13 @@
-//! The keys that a hook follows. Pure.
+//! The keys that a hook follows. This module does no I/O.
 
 use std::fmt;
 
 pub(crate) use crate::api::Api;
 
-/// The number of names in a key, as in the v2 tree.
+/// The maximum number of path segments in a key, as in the v2 tree.
 pub(super) const DEPTH_MAX: usize = 128;
 
-/// The subject of a watch; the state file of another subject is refused.
+/// The key or subtree that a watch follows. A state file is valid for only one subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     pub(crate) api: Api,

@@ -14,7 +14,7 @@ use crate::fleet::rollout::OUTPUT_BYTES_MAX;
 /// The number of lines that are reported.
 const LINES_MAX: usize = 10;
 
-/// The longest wait for the end of the output after that of the command.
+/// The maximum wait for remaining output after the command has exited.
 const LINGER: Duration = Duration::from_millis(100);
 
 /// The end of stdout and stderr together. Clones share it.
@@ -34,6 +34,7 @@ impl OutputTail {
         let bytes = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let text = String::from_utf8_lossy(&bytes);
         let text = text.trim_end();
+
         let by_lines = text
             .rmatch_indices('\n')
             .nth(LINES_MAX - 1)
@@ -52,11 +53,12 @@ impl OutputTail {
         let Some(mut pipe) = pipe else {
             return;
         };
+
         let copying = async {
             let mut buffer = vec![0; 1 << 16];
             while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
                 self.push(&buffer[..count]);
-                // A closed log is no failure of the command.
+                // Ignore write errors, so that a closed log does not fail the command.
                 let _ = sink.write_all(&buffer[..count]).and_then(|()| sink.flush());
                 tokio::task::yield_now().await;
             }
@@ -65,12 +67,14 @@ impl OutputTail {
             let _ = has_ended.wait_for(|has_ended| *has_ended).await;
             tokio::time::sleep(LINGER).await;
         };
+
         tokio::select! {
             biased;
             () = copying => return,
             () = lingering => {}
         }
-        // The command has started a daemon. Its reader must outlive this process, or it would get SIGPIPE.
+
+        // A daemon started by the command still has the pipe. Hand it to `cat`, so that our exit causes no SIGPIPE there.
         if let Ok(pipe) = pipe.try_into() {
             let _ = Command::new("cat")
                 .stdin::<Stdio>(pipe)

@@ -47,7 +47,7 @@ impl fmt::Display for UserError {
 }
 
 impl User {
-    /// The user of this name.
+    /// Looks up a user by name, and checks that this process may run commands as that user.
     ///
     /// # Errors
     ///
@@ -57,10 +57,12 @@ impl User {
         let found = nix::unistd::User::from_name(name)
             .map_err(|error| UserError::Lookup(name.to_owned(), error))?
             .ok_or_else(|| UserError::NotFound(name.to_owned()))?;
+
         let is_other = found.uid != getuid();
         if is_other && !geteuid().is_root() {
             return Err(UserError::NotRoot(name.to_owned()));
         }
+
         Ok(Self {
             name: found.name,
             id: found.uid.as_raw(),
@@ -71,13 +73,15 @@ impl User {
         })
     }
 
-    /// The command line that runs these words as this user with all its groups: `setpriv` of util-linux,
+    /// Returns the command line that runs `words` as this user with all its groups. Uses `setpriv` of util-linux,
     /// which replaces itself by the command, so that process group and exit status are the command's.
     pub(super) fn wrap_command(&self, words: &[OsString]) -> Vec<OsString> {
         if !self.is_other {
             return words.to_vec();
         }
-        let (id, group) = (self.id.to_string(), self.group.to_string());
+
+        let id = self.id.to_string();
+        let group = self.group.to_string();
         let first = [
             "setpriv",
             "--reuid",
@@ -91,7 +95,7 @@ impl User {
         first.chain(words.iter().cloned()).collect()
     }
 
-    /// The variables that a login sets.
+    /// Returns the environment variables that a login would set.
     pub(super) fn environment(&self) -> [(&'static str, &str); 4] {
         [
             ("USER", &self.name),
@@ -102,7 +106,7 @@ impl User {
     }
 }
 
-/// The owner that a text `USER`, `USER:GROUP` or `:GROUP` names, by names or numbers.
+/// Resolves `USER`, `USER:GROUP` or `:GROUP`, given as names or numeric IDs.
 ///
 /// # Errors
 ///
@@ -115,11 +119,13 @@ pub(super) fn find_owner(text: &str) -> Result<Owner, UserError> {
         user: user.parse().ok(),
         group: group.parse().ok(),
     };
+
     if owner.user.is_none() && !user.is_empty() {
         let found = nix::unistd::User::from_name(user).map_err(|error| failed(user, error))?;
         let found = found.ok_or_else(|| UserError::NotFound(String::from(user)))?;
         owner.user = Some(found.uid.as_raw());
     }
+
     if owner.group.is_none() && !group.is_empty() {
         let found = nix::unistd::Group::from_name(group).map_err(|error| failed(group, error))?;
         let found = found.ok_or_else(|| UserError::GroupNotFound(String::from(group)))?;

@@ -1,4 +1,4 @@
-//! The v3 keys of a hook: the range that has them, and those of its keys that are paths.
+//! Reading and watching a hook's v3 keys, and interpreting them as paths.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub(super) struct Range {
     /// The number of keys in the range, with those that are not below the hook's key.
     pub(super) count: usize,
     pub(super) coverage: Coverage,
-    /// Whether it certainly lacks no key.
+    /// Whether it is certain that permissions hide none of the hook's keys.
     pub(super) is_whole: bool,
 }
 
@@ -46,7 +46,7 @@ impl Warnings {
         }
     }
 
-    /// Returns the warnings that were added since this was `earlier`.
+    /// Returns the warnings added since the snapshot `earlier` was taken.
     pub(crate) fn since(&self, earlier: &Self) -> &[String] {
         self.0.get(earlier.0.len()..).unwrap_or_default()
     }
@@ -110,14 +110,16 @@ pub(super) async fn read(
     let (header, mut keys) = client.range_all(&request).await?;
     let total = keys.len();
     keys.retain(|kv| is_within(subject, &kv.key));
-    let [mut own, _] = to_ranges(subject);
-    own.revision = if revision == 0 {
+
+    let [mut exact, _] = to_ranges(subject);
+    exact.revision = if revision == 0 {
         header.revision
     } else {
         request.revision
     };
     let is_whole = coverage == Coverage::Whole
-        || coverage == Coverage::Below && count(client, &own).await? == 0;
+        || coverage == Coverage::Below && count(client, &exact).await? == 0;
+
     Ok(Range {
         is_whole,
         count: total,
@@ -135,17 +137,17 @@ pub(super) async fn count_if_unwritten(
     known: u64,
     revision: u64,
 ) -> Result<Option<usize>, Error> {
-    let [own, below] = to_ranges(subject);
+    let [exact, below] = to_ranges(subject);
     let range = match coverage {
         Coverage::Whole if subject.recursive => RangeRequest {
-            key: own.key,
+            key: exact.key,
             ..below
         },
-        Coverage::Whole | Coverage::Own => own,
+        Coverage::Whole | Coverage::Own => exact,
         Coverage::Prefix | Coverage::Below | Coverage::Part => below,
     };
 
-    // The filter applies to the keys of the response, but not to its count.
+    // Check for writes and count in one request: the revision filter affects the returned keys, but not the count.
     let request = RangeRequest {
         revision: revision.try_into().unwrap_or(i64::MAX),
         min_mod_revision: (known + 1).try_into().unwrap_or(i64::MAX),
@@ -162,8 +164,8 @@ pub(super) async fn count_if_unwritten(
 
 /// Returns whether the user sees any key of a subject.
 pub(super) async fn has_keys(client: &Client, subject: &Subject) -> Result<bool, Error> {
-    let [own, below] = to_ranges(subject);
-    match count(client, &own).await {
+    let [exact, below] = to_ranges(subject);
+    match count(client, &exact).await {
         Ok(0) if subject.recursive => {}
         Err(error) if subject.recursive && error.is_permission_denied() => {}
         counted => return Ok(counted? > 0),
@@ -179,25 +181,27 @@ pub(super) fn to_index(revision: i64) -> u64 {
 /// Returns the widest range that the user may read: the key with those below it, only those below it, or only the key. A
 /// role for the prefix `/a/` may read neither `/a` nor the keys between the two.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
-    let [own, below] = to_ranges(subject);
+    let [exact, below] = to_ranges(subject);
     if !subject.recursive {
-        return Ok((own, Coverage::Whole));
+        return Ok((exact, Coverage::Whole));
     }
+
     let whole = RangeRequest {
-        key: own.key.clone(),
+        key: exact.key.clone(),
         ..below.clone()
     };
     if may_read(client, &whole).await? {
         return Ok((whole, Coverage::Whole));
     }
+
     Ok(
         match (
             may_read(client, &below).await?,
-            may_read(client, &own).await?,
+            may_read(client, &exact).await?,
         ) {
             (_, false) => (below, Coverage::Prefix),
             (true, true) => (below, Coverage::Below),
-            (false, true) => (own, Coverage::Own),
+            (false, true) => (exact, Coverage::Own),
         },
     )
 }
@@ -205,7 +209,7 @@ async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest,
 /// Returns the range of the hook's key, and that of the keys below it.
 fn to_ranges(subject: &Subject) -> [RangeRequest; 2] {
     let prefix = format!("{}/", subject.key.trim_end_matches('/'));
-    let own = RangeRequest {
+    let exact = RangeRequest {
         key: subject.key.clone().into(),
         ..RangeRequest::default()
     };
@@ -214,7 +218,7 @@ fn to_ranges(subject: &Subject) -> [RangeRequest; 2] {
         key: prefix.into(),
         ..RangeRequest::default()
     };
-    [own, below]
+    [exact, below]
 }
 
 async fn count(client: &Client, range: &RangeRequest) -> Result<i64, Error> {
@@ -233,7 +237,7 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
     }
 }
 
-/// Resolves when the user may read another part of the keys. The member ends no watch for a new permission.
+/// Polls until the user's readable range changes, because the server does not end a watch when a permission is granted.
 ///
 /// Only a partial range is checked more than once.
 async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Coverage) -> Error {
@@ -307,6 +311,7 @@ impl RangeWatch {
                 prev_kv,
                 ..WatchCreateRequest::default()
             };
+
             let start = if since == 0 {
                 Watch::start
             } else {

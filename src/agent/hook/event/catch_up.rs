@@ -23,7 +23,7 @@ const PROBE_AFTER: Duration = Duration::from_millis(10);
 /// The timeout for reading the history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The attempts to read a history whose beginning moves on.
+/// The maximum number of attempts to read the history while new writes evict its oldest events.
 const ATTEMPTS_MAX: usize = 6;
 
 /// The changes after a gap.
@@ -53,7 +53,9 @@ pub(super) async fn read(
     ledger: &Ledger,
     oldest: Option<u64>,
 ) -> Result<Option<CatchUp>, ReadError> {
-    let (mut events, mut exempts_ahead) = (Vec::new(), false);
+    let mut events = Vec::new();
+    let mut exempts_ahead = false;
+
     let listing = match (
         subject.api,
         oldest.filter(|oldest| *oldest > ledger.taken()),
@@ -83,7 +85,7 @@ pub(super) async fn read(
                 listing
             }
         },
-        // The tree cannot be read at a past index.
+        // List the current keys and replay the remaining history, because v2 cannot be read at a past index.
         (Api::V2, Some(oldest)) => {
             let mut listing = list(client, subject, ledger).await?;
             if is_same_store(client, ledger, &listing)
@@ -96,6 +98,7 @@ pub(super) async fn read(
             listing
         }
     };
+
     Ok(Some(CatchUp {
         listing,
         events,
@@ -135,12 +138,14 @@ pub(super) async fn audit(
     ledger: &Ledger,
 ) -> Result<Listing, ReadError> {
     let mut listing = list(client, subject, ledger).await?;
-    let (known, handled) = (ledger.known(), ledger.handled());
+    let known = ledger.known();
+    let handled = ledger.handled();
     let mut pending: Vec<String> = listing.missing(known).cloned().collect();
     if pending.is_empty() || !is_same_store(client, ledger, &listing) {
         return Ok(listing);
     }
-    // Without the history the watch fails too, and the keys are listed.
+
+    // Ignore errors in reading the history: the watch then fails too, which causes a new listing.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -157,6 +162,7 @@ pub(super) async fn audit(
         listing.exempt_changed(known, handled + 1, &events);
         pending.clear();
     }
+
     listing.exempt.extend(pending);
     Ok(listing)
 }
@@ -192,7 +198,7 @@ async fn read_rest(
             Err(error) => ReadError::from(error),
         };
         let oldest = error.oldest_index().ok_or(error)?;
-        // Under constant writes, the oldest event is gone before a request arrives.
+        // Skip further ahead on each retry, because constant writes evict the oldest event before the request arrives.
         since = oldest.saturating_add(if attempt == 0 { 0 } else { 4 << (2 * attempt) });
     }
     Ok(None)
@@ -210,9 +216,13 @@ async fn read_history(
         recursive: subject.recursive,
         since: Some(since),
     };
+
     let reading = async {
         let mut watch = Watch::start(Arc::clone(client), from(since));
-        let (mut events, mut next, mut current) = (Vec::new(), since, None);
+        let mut events = Vec::new();
+        let mut next = since;
+        let mut current = None;
+
         while next <= until {
             let reached = tokio::select! {
                 event = watch.next() => match event? {
@@ -240,5 +250,6 @@ async fn read_history(
         }
         Ok(Some(events))
     };
+
     timeout(HISTORY_TIMEOUT, reading).await.unwrap_or(Ok(None))
 }

@@ -19,7 +19,7 @@ pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     pub(super) index: u64,
     pub(super) warnings: Warnings,
-    /// The keys of those that were left out, each with whether it exists afterwards.
+    /// The keys of the omitted changes, each with whether the key exists afterwards.
     pub(super) omitted: Vec<(Bytes, bool)>,
 }
 
@@ -42,18 +42,24 @@ impl Batch {
 /// Converts the events of whole revisions. The hook's own key has place 0 and those below it count from 1, so that a place
 /// does not depend on the range that the user may read.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
-    let (mut items, mut omitted, mut warnings) = (Vec::new(), Vec::new(), Warnings::default());
-    let (mut index, mut below) = (0, 0);
+    let mut items = Vec::new();
+    let mut omitted = Vec::new();
+    let mut warnings = Warnings::default();
+    let mut index = 0;
+    let mut below = 0;
+
     for event in events {
         let Some(kv) = &event.kv else {
             continue;
         };
         if index != to_index(kv.mod_revision) {
-            (index, below) = (to_index(kv.mod_revision), 0);
+            index = to_index(kv.mod_revision);
+            below = 0;
         }
         if !is_within(subject, &kv.key) {
             continue;
         }
+
         let is_below = kv.key != subject.key;
         below += u64::from(is_below);
         match to_text(&kv.key, &mut warnings) {
@@ -65,6 +71,7 @@ fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
             None => omitted.push((kv.key.clone(), event.r#type != EventType::Delete as i32)),
         }
     }
+
     Batch {
         items,
         index,
@@ -81,12 +88,14 @@ fn to_change(key: &str, kv: &KeyValue, event: &proto::Event) -> Arc<Change> {
         node.value = None;
         node_json = json!({ "key": key, "modifiedIndex": node.modified_index, "createdIndex": 0 });
     }
+
     let mut json = json!({ "action": action, "node": node_json });
     let prev_node = event.prev_kv.as_ref().map(|previous| {
         let (node, node_json) = to_node(key, previous);
         json["prevNode"] = node_json;
         node
     });
+
     let event = Event {
         action: action.to_owned(),
         node,

@@ -1,4 +1,4 @@
-//! The record of handled changes. Pure.
+//! The record of handled changes. This module does no I/O.
 //!
 //! The ledger has the index up to which every change is handled, the positions above it that are handled, and
 //! the keys that existed at that point with the index of their last change. After a gap in the event history,
@@ -103,7 +103,7 @@ impl KeyUpdate {
         }
     }
 
-    /// The effect of a change.
+    /// Returns the effect of a change on the set of existing keys.
     pub(crate) fn from_change(change: &Change, api: Api) -> Self {
         let event = &change.event;
         let key = event.node.key.clone();
@@ -119,7 +119,7 @@ impl KeyUpdate {
 }
 
 impl Ledger {
-    /// A ledger where every change up to `handled` is handled and these keys exist.
+    /// Creates a ledger in which every change up to `handled` is handled and the `known` keys exist.
     pub(crate) fn new(
         handled: u64,
         above: impl IntoIterator<Item = u64>,
@@ -140,18 +140,18 @@ impl Ledger {
         }
     }
 
-    /// The same in the cluster with this id.
+    /// Sets the ID of the cluster that the ledger's indices belong to.
     #[must_use]
     pub(crate) fn in_cluster(self, cluster: Option<String>) -> Self {
         Self { cluster, ..self }
     }
 
-    /// The id of the cluster, if it is known.
+    /// Returns the cluster ID, if it is known.
     pub(crate) fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref()
     }
 
-    /// Whether `cluster` is certainly another one, whose indices mean something else.
+    /// Returns whether `cluster` is known to differ from the ledger's cluster, so that indices are not comparable.
     pub(crate) fn is_of_another(&self, cluster: Option<&str>) -> bool {
         matches!((self.cluster(), cluster), (Some(own), Some(other)) if own != other)
     }
@@ -167,18 +167,17 @@ impl Ledger {
         self.known.extend(kept);
     }
 
-    /// Whether keys are known from the cluster before, and not handled in this one. No event tells which of them are
-    /// gone.
+    /// Returns whether keys from a previous cluster may remain. Only a listing can show which of them are gone.
     pub(crate) fn has_keys_of_another(&self) -> bool {
         self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
 
-    /// Every change up to this index is handled.
+    /// Returns the index up to which every change is handled.
     pub(crate) fn handled(&self) -> u64 {
         self.handled
     }
 
-    /// The positions above [`Ledger::handled`] that are handled.
+    /// Returns the handled positions above [`Ledger::handled`].
     pub(crate) fn above(&self) -> impl Iterator<Item = u64> + '_ {
         self.above.iter().copied()
     }
@@ -197,17 +196,17 @@ impl Ledger {
         is_partial
     }
 
-    /// The keys that exist.
+    /// Returns the keys that exist according to the handled changes.
     pub(crate) fn known(&self) -> &KnownKeys {
         &self.known
     }
 
-    /// The last position that was taken or skipped.
+    /// Returns the last position that was accepted for handling or skipped.
     pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
 
-    /// Take a change; false if it is already handled.
+    /// Records a change as pending. Returns false if it is already handled.
     pub(crate) fn take(&mut self, position: u64) -> bool {
         let is_new = position > self.handled && !self.above.contains(&position);
         if is_new {
@@ -224,7 +223,7 @@ impl Ledger {
         !item.place.is_some_and(is_handled) && self.take(item.position)
     }
 
-    /// There are no more changes up to this position.
+    /// Records that no further changes will arrive up to `position`.
     pub(crate) fn skip_to(&mut self, position: u64) {
         self.taken = self.taken.max(position);
         self.advance();
@@ -258,7 +257,7 @@ impl Ledger {
         self.places.clear();
     }
 
-    /// A change that was taken is handled.
+    /// Marks a pending change as handled, and applies it to the known keys.
     pub(crate) fn complete(&mut self, position: u64, update: &KeyUpdate) {
         self.apply(update);
         match self.open.get_mut(&position) {
@@ -292,6 +291,7 @@ impl Ledger {
         let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {
             return None;
         };
+
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
         // A removal from a listing has no previous node, and its directory may be gone too.
@@ -334,6 +334,7 @@ impl Ledger {
             Some(position) => self.handled.max(position.saturating_sub(1)),
             None => self.handled.max(self.taken),
         };
+
         let next = self.handled.saturating_add(1);
         self.above = self.above.split_off(&next);
         self.places = self.places.split_off(&(next, 0));

@@ -1,5 +1,5 @@
-//! The scheduling of commands: changes of one key in order, those of different keys concurrently. Pure: the time
-//! is a parameter.
+//! The scheduling of commands: changes of one key run in order, and changes of different keys concurrently.
+//! This module does no I/O and reads no clock.
 //!
 //! A change of a whole directory (created, removed, expired) also stays in order with the changes below it.
 
@@ -14,7 +14,7 @@ use crate::client::watch::Change;
 /// The number of changes that may wait or run; then no more are taken until one is settled.
 pub(crate) const CHANGES_MAX: usize = 1024;
 
-/// The same in bytes; the last change taken may exceed it.
+/// The maximum total size of queued changes, in bytes. The last change accepted may exceed it.
 const BYTES_MAX: usize = 8 << 20;
 
 /// A key that changes all the time is delayed by at most this many times the debounce time.
@@ -73,7 +73,7 @@ pub(crate) struct Job {
 pub(crate) enum Completion {
     /// These changes are handled, the last one by the command. To be [settled](Queue::settle).
     Handled(Vec<Item>),
-    /// The last attempt failed: as above, but the caller decides whether these changes are handled.
+    /// The last attempt failed. The caller decides whether these changes count as handled.
     Failed(Vec<Item>),
     /// The command runs again after this delay.
     Retry(Duration),
@@ -89,7 +89,7 @@ pub(crate) struct Queue {
     running: usize,
     count: usize,
     bytes: usize,
-    /// The age of the next change.
+    /// The sequence number (`age`) of the next entry.
     next: u64,
 }
 
@@ -98,7 +98,7 @@ struct Entry {
     age: u64,
     items: Vec<Item>,
     failures: u32,
-    /// When the first of them was queued.
+    /// The time at which the first of `items` was queued.
     since: Instant,
     not_before: Instant,
 }
@@ -131,6 +131,7 @@ impl Queue {
     pub(crate) fn push(&mut self, item: Item, now: Instant) {
         self.count += 1;
         self.bytes += item.change.json.len();
+
         let key = item.change.event.node.key.clone();
         let debounce = self.rules.debounce;
         let lane = self.lanes.entry(key.clone()).or_default();
@@ -146,6 +147,7 @@ impl Queue {
             last.not_before = (now + debounce).min(last.since + debounce * DEBOUNCES_MAX);
             return;
         }
+
         let age = self.next;
         self.next += 1;
         if lane.is_empty() {
@@ -160,11 +162,12 @@ impl Queue {
         });
     }
 
-    /// The next change that may run now, unless the maximum of commands is running.
+    /// Returns the next due job and counts it as running, unless the concurrency limit is reached.
     pub(crate) fn start(&mut self, now: Instant) -> Option<Job> {
         if self.running >= self.rules.concurrency {
             return None;
         }
+
         let due = self.fronts.iter().find(|(_, key)| {
             self.front(key)
                 .is_some_and(|entry| entry.not_before <= now && !self.is_behind(key, entry))
@@ -176,6 +179,7 @@ impl Queue {
             failures: entry.failures,
             key,
         };
+
         self.fronts.remove(&age);
         self.running += 1;
         Some(job)
@@ -193,18 +197,20 @@ impl Queue {
             .min()
     }
 
-    /// The command that was started for `key` has ended.
+    /// Records the result of the command for `key`, and schedules a retry if it failed and has attempts left.
     pub(crate) fn complete(&mut self, key: &str, succeeded: bool, now: Instant) -> Completion {
         let retries = self.rules.retries;
         let Some(entry) = self.lanes.get_mut(key).and_then(VecDeque::front_mut) else {
             return Completion::Handled(Vec::new());
         };
+
         if succeeded {
             return Completion::Handled(entry.items.clone());
         }
         if entry.failures >= retries {
             return Completion::Failed(entry.items.clone());
         }
+
         let pause = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX).delay_after(entry.failures);
         entry.failures += 1;
         entry.not_before = now + pause;
@@ -213,7 +219,7 @@ impl Queue {
         Completion::Retry(pause)
     }
 
-    /// The completed change of `key` is done with: remove it.
+    /// Removes the completed change of `key`, so that the key's next change may run.
     pub(crate) fn settle(&mut self, key: &str) {
         let Some(lane) = self.lanes.get_mut(key) else {
             return;
@@ -224,6 +230,7 @@ impl Queue {
             let bytes = entry.items.iter().map(|item| item.change.json.len());
             self.bytes -= bytes.sum::<usize>();
         }
+
         match lane.front() {
             Some(next) => {
                 self.fronts.insert(next.age, key.to_owned());
@@ -250,6 +257,7 @@ impl Queue {
         {
             return true;
         }
+
         if !entry.is_of_directory() {
             return false;
         }

@@ -1,4 +1,4 @@
-//! The changes made while no events were received: the tree as it is now, compared with the known keys. Pure.
+//! Finding missed changes by comparing the current tree with the known keys. This module does no I/O.
 //!
 //! A key that is new or has another index than the known one is a change with the action `set`, a key that no
 //! longer exists one with `delete`. A directory with children is represented by its children. Keys that were
@@ -36,7 +36,7 @@ pub(crate) struct Listing {
     /// The v3 keys that are left out.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
-    /// The keys that are no change although they differ from the known ones: they may not be read, or have events.
+    /// The keys excluded from the comparison, because they are unreadable or events already report their changes.
     pub(super) exempt: BTreeSet<String>,
 }
 
@@ -60,7 +60,7 @@ impl Listed {
     /// Returns whether the node is as it was handled.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // It may be known from the removal of a child, which came later.
+            // Accept a later known index, because the directory may have been recorded when a child was removed.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
@@ -77,13 +77,14 @@ pub(crate) enum Selection {
 }
 
 impl Listing {
-    /// From the response to a read; none if the key does not exist. Without `recursive` only the key itself
+    /// Builds a listing from a v2 read; `node` is `None` if the key does not exist. Without `recursive` only the key itself
     /// is watched.
     pub(crate) fn new(index: u64, node: Option<Node>, recursive: bool) -> Self {
         let mut listing = Self {
             index,
             ..Self::default()
         };
+
         let mut rest: Vec<Node> = node.into_iter().collect();
         while let Some(mut node) = rest.pop() {
             let below = std::mem::take(&mut node.nodes);
@@ -113,6 +114,7 @@ impl Listing {
             coverage: range.coverage,
             ..Self::default()
         };
+
         for kv in range.keys {
             let Some(key) = to_text(&kv.key, &mut listing.warnings) else {
                 listing.omitted.insert(kv.key);
@@ -151,7 +153,8 @@ impl Listing {
 
     /// Exempts the keys that `events` are about, which are all v2 events from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
-        let (mut changed, mut removed) = (BTreeSet::new(), BTreeSet::new());
+        let mut changed = BTreeSet::new();
+        let mut removed = BTreeSet::new();
         for item in events {
             let key = item.change.event.node.key.as_str();
             changed.insert(key);
@@ -159,10 +162,12 @@ impl Listing {
                 removed.insert(key);
             }
         }
+
         let is_below_removed = |key: &&String| {
             key.match_indices('/')
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
+
         // A directory that is created with its first key has no event of its own.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
@@ -188,7 +193,8 @@ impl Listing {
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
-            let (before, now) = (*known.get(key)?, listed.version());
+            let before = *known.get(key)?;
+            let now = listed.version();
             let is_earlier = now.digest == before.digest && now.index < before.index;
             let is_kept = listed.has_children
                 || now == before
@@ -208,7 +214,7 @@ impl Listing {
             if action == "delete" {
                 return known.is_some_and(|known| known.index <= handled);
             }
-            // A refresh raises the index without an event.
+            // Compare digests, because a TTL refresh raises the index without an event.
             let differs =
                 |known: &Version| known.digest.is_some() && known.digest != self.digest(node);
             !node.dir && node.modified_index <= handled && known.is_none_or(differs)
@@ -221,7 +227,7 @@ impl Listing {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // A refresh raises the index without an event.
+            // Also accept an equal digest, because a TTL refresh raises the index without an event.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)
@@ -239,6 +245,7 @@ impl Listing {
     pub(crate) fn changes(&self, known: &KnownKeys, selection: Selection) -> Vec<Item> {
         let removed = self.missing(known).rev();
         let mut items: Vec<Item> = removed.map(|key| self.removal(key)).collect();
+
         let mut existing: Vec<&Node> = self
             .nodes
             .values()
@@ -252,6 +259,7 @@ impl Listing {
             .map(|listed| &listed.node)
             .collect();
         existing.sort_by_key(|node| node.modified_index);
+
         let action = match selection {
             Selection::Changed => "set",
             Selection::All => "get",

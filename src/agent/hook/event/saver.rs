@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Writes the state file, if there is one.
 pub(crate) struct Saver {
     subject: Subject,
-    /// None during a write, or if there is no state file.
+    /// The state file; `None` during a write, or if the watch has no state file.
     state: Option<EventStateFile>,
     work: Option<JoinHandle<(EventStateFile, io::Result<()>)>>,
     /// Lines to append, and the keys whose changes wait for them.
@@ -39,7 +39,7 @@ pub(crate) enum Saved {
 }
 
 impl Saver {
-    /// For this state file, or for none.
+    /// Creates a saver, which writes nothing if `state` is `None`.
     pub(crate) fn new(subject: Subject, state: Option<EventStateFile>) -> Self {
         Self {
             subject,
@@ -90,15 +90,18 @@ impl Saver {
         let Some(mut state) = self.state.take() else {
             return;
         };
+
         let rewrite = self.rewrite || state.is_long(ledger);
         let text = if rewrite {
             state::format_all(&self.subject, ledger)
         } else {
             std::mem::take(&mut self.lines)
         };
+
         self.lines.clear();
         self.rewrite = false;
         self.saving.append(&mut self.keys);
+
         self.work = Some(tokio::task::spawn_blocking(move || {
             let outcome = if rewrite {
                 state.replace(&text)
@@ -117,6 +120,7 @@ impl Saver {
         let Some(work) = &mut self.work else {
             return std::future::pending().await;
         };
+
         let outcome = work.await;
         self.work = None;
         let outcome = match outcome {
@@ -126,6 +130,7 @@ impl Saver {
             }
             Err(error) => Err(io::Error::other(error)),
         };
+
         match outcome {
             Ok(()) => Saved::Keys(std::mem::take(&mut self.saving)),
             Err(error) => {

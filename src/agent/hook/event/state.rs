@@ -41,7 +41,7 @@ struct Head {
     recursive: bool,
 }
 
-/// Any other line.
+/// A line of the state file after the header.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Line {
@@ -158,6 +158,7 @@ impl EventStateFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Loaded::Missing,
             Err(error) => return Err(StateError::Read(path.to_owned(), error)),
         };
+
         let state = Self {
             path: path.to_owned(),
             _lock: lock,
@@ -224,6 +225,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
         recursive: subject.recursive,
     };
     push(&mut text, &head);
+
     let handled = Line {
         handled: Some(ledger.handled()),
         cluster: ledger.cluster().map(str::to_owned),
@@ -232,6 +234,7 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
         ..Line::default()
     };
     push(&mut text, &handled);
+
     for (key, version) in ledger.known() {
         let line = Line {
             key: Some(key.clone()),
@@ -315,6 +318,7 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
         .and_then(|(_, line)| serde_json::from_str(line).ok())
         .filter(|head: &Head| [FORMAT_V2, FORMAT_V3].contains(&head.format.as_str()))
         .ok_or_else(|| StateError::Format(path.to_owned()))?;
+
     let found = Subject {
         api: if head.format == FORMAT_V3 {
             Api::V3
@@ -327,9 +331,13 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
     if found != *subject {
         return Ok(Loaded::OtherSubject(found));
     }
-    let (mut handled, mut above, mut cluster) = (0, Vec::new(), None);
+
+    let mut handled = 0;
+    let mut above = Vec::new();
+    let mut cluster = None;
     let mut ledger = Ledger::new(0, [], KnownKeys::new());
-    let (mut previous, mut places) = (None, Vec::new());
+    let mut previous = None;
+    let mut places = Vec::new();
     for (index, line) in lines {
         let line: Line = serde_json::from_str(line)
             .map_err(|error| StateError::Damaged(path.to_owned(), index + 1, error))?;
@@ -337,6 +345,7 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
         cluster = line.cluster.or(cluster);
         above.extend(line.above);
         places.extend(line.places);
+
         let digest = line.key.as_ref().filter(|_| line.at.is_none());
         let digest = digest.and_then(|key| key.strip_prefix(DIGEST));
         let digest = digest.and_then(|digits| u64::from_str_radix(digits, 16).ok());
@@ -350,6 +359,7 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
             ledger.apply(&KeyUpdate::from_removal(key, subject.api));
         }
     }
+
     let known = ledger.known().clone();
     let mut ledger = Ledger::new(handled, above, known).in_cluster(cluster);
     for (position, place) in places {

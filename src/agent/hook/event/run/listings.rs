@@ -27,6 +27,7 @@ impl Run {
                 return Ok(());
             }
         }
+
         let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
         // A hook retries until the keys can be read; `exec-watch` reports the error.
         let mut listing = match self.plan.name {
@@ -35,6 +36,7 @@ impl Run {
         };
         self.omit_nul(&mut listing);
         self.note_store(&listing);
+
         if !resumes {
             let (from, known) = if self.plan.initial {
                 (listing.index, KnownKeys::new())
@@ -47,6 +49,7 @@ impl Run {
             self.enqueue_listing(&listing, Selection::All, Vec::new());
             return Ok(());
         }
+
         self.has_listed = !resumes;
         if self.plan.initial {
             self.enqueue_past(listing.unchanged(self.ledger.known(), self.ledger.handled()));
@@ -142,17 +145,17 @@ impl Run {
         else {
             return self.resume();
         };
+
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
             // The listing may undo a later change that was handled early, which must then run again.
             self.ledger.forget_ahead();
         }
+
         self.enqueue_listing(&listing, Selection::Changed, events);
-        let (index, count) = (
-            listing.index,
-            counted(self.backlog.len(), "change", "changes"),
-        );
+        let index = listing.index;
+        let count = counted(self.backlog.len(), "change", "changes");
         self.print(&format!("read all keys at index {index}: {count}"));
     }
 
@@ -162,7 +165,8 @@ impl Run {
         if listing.index <= self.ledger.handled() {
             self.ledger.restart_at(listing.index.saturating_sub(1));
         }
-        // Until all of them are handled, nothing after the last known position is: a start in between lists again.
+
+        // Give all listed changes the same position, so that a restart lists again unless all of them are handled.
         let position = self.ledger.handled().saturating_add(1);
         for item in &mut items {
             item.position = position;
@@ -170,6 +174,7 @@ impl Run {
         }
         events.retain(|event| self.ledger.take_item(event));
         self.ledger.skip_to(listing.index);
+
         self.saver.request_rewrite();
         self.backlog = items.into_iter().chain(events).collect();
         self.watch_from(listing.index.saturating_add(1));

@@ -113,6 +113,7 @@ pub(crate) async fn run(
         }
         None => (None, None),
     };
+
     let mut run = Run {
         lookout: Lookout::start(
             plan.name.as_deref(),
@@ -142,12 +143,14 @@ pub(crate) async fn run(
     if let Err(missing) = run.plan.spec.check() {
         run.print(&format!("warning: {missing}"));
     }
+
     let mut stage = run.stage.clone();
     tokio::select! {
         started = run.start(ledger) => started.map_err(RunError::Cluster)?,
         // No command was started, so there is nothing to save.
         _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => return Ok(0),
     }
+
     run.notify.mark_started(run.hook_name());
     run.update_status(|status| status.is_cut_off = true);
     run.run_until_stopped(stage).await
@@ -197,14 +200,18 @@ impl Run {
                     .map(|()| code)
                     .map_err(|error| RunError::State(StateError::Write(error)));
             }
+
             let due = self.queue.due_at(Instant::now());
             let accepts_events = self.accepts_events();
             let oldest = match self.source {
                 Source::Relist(oldest) => oldest,
                 Source::Watch(_) | Source::Retry(_) => None,
             };
-            let (client, subject, ledger) = (&self.client, &self.plan.subject, &self.ledger);
+            let client = &self.client;
+            let subject = &self.plan.subject;
+            let ledger = &self.ledger;
             let read_gap = async move || catch_up::read(client, subject, ledger, oldest).await;
+
             tokio::select! {
                 Some(ended) = self.running.join_next() => self.handle_exit(ended),
                 saved = self.saver.saved() => self.handle_saved(saved),
@@ -233,11 +240,13 @@ impl Run {
         if self.exit_code.is_some() {
             return;
         }
+
         while self.queue.has_room()
             && let Some(item) = self.backlog.pop_front()
         {
             self.queue.push(item, Instant::now());
         }
+
         while let Some(job) = self.queue.start(Instant::now()) {
             let variables = environment::variables(&job.change, self.plan.subject.api);
             if job.failures == 0 {
@@ -245,7 +254,9 @@ impl Run {
                     self.print(&format!("{}: {name} not set: {reason}", job.key));
                 }
             }
-            let (spec, stage) = (Arc::clone(&self.plan.spec), self.stage.clone());
+
+            let spec = Arc::clone(&self.plan.spec);
+            let stage = self.stage.clone();
             let context = self.plan.name.as_deref();
             let context = context.map(|name| environment::hook_variables(name, &self.client));
             let input = Input {
@@ -254,6 +265,7 @@ impl Run {
                 stdin: spec.json.then(|| job.change.json.clone()),
                 tail: None,
             };
+
             self.running.spawn(async move {
                 let outcome = command::run(spec, input, stage).await;
                 (job.key, outcome)
@@ -316,6 +328,7 @@ impl Run {
                         )
                     }));
                 }
+
                 self.warn(&warnings);
                 for (key, exists) in omitted {
                     if exists {
@@ -325,6 +338,7 @@ impl Run {
                     }
                     self.lookout.set_omitted(self.omitted.len());
                 }
+
                 // All events of a revision are taken at once, so that it is not handled before the last of them.
                 let new = items.into_iter().filter(|item| self.ledger.take_item(item));
                 self.backlog.extend(new);
@@ -366,6 +380,7 @@ impl Run {
         if self.notify.update(self.hook_name(), HookStatus::unblock) {
             self.print(&format!("watch re-established at {member}"));
         }
+
         if self.is_in_another_cluster() {
             self.print(&format!(
                 "{member} is of another cluster than before; reading all keys"
@@ -415,11 +430,13 @@ impl Run {
                 return;
             }
         };
+
         let name = self.plan.spec.name();
         if outcome == Outcome::Stopped {
             self.print(&format!("{key}: {name} {outcome}"));
             return;
         }
+
         self.note_outcome(&outcome);
         match self
             .queue
@@ -439,6 +456,7 @@ impl Run {
         if !has_exited || self.plan.prints_codes {
             self.print(&format!("{key}: {} {outcome}", self.plan.spec.name()));
         }
+
         let was_started = !matches!(outcome, Outcome::NotStarted { .. });
         match self.plan.on_failure {
             OnFailure::Stop => self.exit_code = Some(outcome.code()),
@@ -463,6 +481,7 @@ impl Run {
                 lines.push_str(&state::format_change(item.position, &parent, &self.ledger));
             }
         }
+
         if self.saver.is_off() {
             self.queue.settle(&key);
         } else {
@@ -478,7 +497,7 @@ impl Run {
                     self.queue.settle(&key);
                 }
             }
-            // The last attempt is made at the very end.
+            // Stop retrying during shutdown, because `Saver::finish` makes a final attempt.
             Saved::Failed(_) if self.exit_code.is_some() => self.saver.cancel(),
             Saved::Failed(error) => {
                 self.print(&format!("cannot save the state, retrying: {error}"));
@@ -488,7 +507,8 @@ impl Run {
 
     /// Note in the status how a command ended.
     fn note_outcome(&self, outcome: &Outcome) {
-        let (now, is_idle) = (status::now(), self.running.is_empty());
+        let now = status::now();
+        let is_idle = self.running.is_empty();
         self.update_status(|status| {
             if outcome.is_success() {
                 status.succeed(now);

@@ -75,7 +75,7 @@ pub(crate) async fn run_hooks(
     }
     add_key_hooks(&mut hooks, &key_hooks, &set, print);
 
-    // A host that has only the opt-in is ready at once.
+    // Use a placeholder name if there are no hooks yet, so that READY=1 is still sent.
     let is_empty = hooks.is_empty();
     let names = hooks
         .keys()
@@ -113,7 +113,7 @@ pub(crate) async fn run_hooks(
         result = service.run_until_stopped(shutdown) => result,
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };
-    // A cloud-config stops the service as it removes the last hook.
+    // Leave obsolete rollouts before exiting, because a cloud-config stops the service when it removes the last hook.
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
@@ -154,7 +154,7 @@ async fn report_removed(set: &HookSet, client: &Arc<Client>) {
 struct RunningHook {
     hook: Hook,
     stage: watch::Sender<Stage>,
-    /// Starts when this one has ended.
+    /// The new version of the hook, which starts when the running version has ended.
     next: Option<LoadedHook>,
     has_ended: bool,
     /// Whether its file was removed.
@@ -162,7 +162,7 @@ struct RunningHook {
 }
 
 impl RunningHook {
-    /// Tells it to end, for its removal or for the `next` version.
+    /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
         // A hook from a key finishes its change, unless the next version can take over all of its files.
         let can_hand_over = next.is_some_and(|next| {
@@ -320,7 +320,9 @@ impl Service {
 
         let key = plan.subject().label();
         self.notify.update(name, |status| {
-            (status.key, status.index, status.held) = (key, None, None);
+            status.key = key;
+            status.index = None;
+            status.held = None;
             status.directory = std::path::absolute(&self.set.directory).ok();
             status.started_at = Some(status::now());
             status.source_keys = hook.list_source_keys();
@@ -340,8 +342,12 @@ impl Service {
                 status.notices = Notices::default();
             }
             status.unblock();
-            (status.stopped, status.failing, status.running_since) = (false, None, None);
-            (status.rolled_back, status.halted, status.queued) = (None, None, None);
+            status.stopped = false;
+            status.failing = None;
+            status.running_since = None;
+            status.rolled_back = None;
+            status.halted = None;
+            status.queued = None;
         });
 
         let (sender, stage) = watch::channel(Stage::Running);
@@ -384,7 +390,11 @@ impl Service {
         let (name, outcome) = ended.map_err(RunError::Lost)?;
         let code = outcome?;
         self.leaving.notify_one();
-        let Some(hook) = self.running.get_mut(&name).filter(|_| !is_stopping) else {
+
+        if is_stopping {
+            return Ok(());
+        }
+        let Some(hook) = self.running.get_mut(&name) else {
             return Ok(());
         };
         hook.has_ended = true;
@@ -488,7 +498,8 @@ impl Service {
                     );
                     hook.stop(Some(&new.hook));
                     hook.hook = new.hook.clone();
-                    (hook.is_removed, hook.next) = (false, Some(new));
+                    hook.is_removed = false;
+                    hook.next = Some(new);
                 }
                 Some(_) | None => {
                     print(

@@ -21,7 +21,7 @@ use crate::user_file;
 /// The extension of a hook's file.
 const EXTENSION: &str = ".yaml";
 
-/// The write permissions of others than the owner.
+/// The write permission bits for group and others.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// In a directory with this bit, such as `/tmp`, only the owner of an entry can rename it.
@@ -49,10 +49,10 @@ enum Cause {
     Unreadable(io::Error),
     #[error("not a regular file")]
     NotRegular,
-    /// It belongs to this user.
+    /// The path is owned by this untrusted user ID.
     #[error("owned by user {0} (must be owned by {allowed})", allowed = if geteuid().is_root() { "root" } else { "root or you" })]
     Owner(u32),
-    /// It has this mode.
+    /// The path has this mode, which lets other users write to it.
     #[error("writable by other users, mode {0:04o} (must be writable by its owner only)")]
     Mode(u32),
     #[error("not a valid hook")]
@@ -76,7 +76,7 @@ impl fmt::Display for HookError {
 }
 
 impl HookDirectory {
-    /// Read the names of the hooks. Files without the extension `.yaml` and hidden files are ignored.
+    /// Reads the names of the hooks. Files without the extension `.yaml` and hidden files are ignored.
     ///
     /// # Errors
     ///
@@ -88,6 +88,7 @@ impl HookDirectory {
             path: path.to_owned(),
             cause,
         })?;
+
         let path = path.to_owned();
         Ok(Self {
             path,
@@ -121,12 +122,12 @@ impl HookDirectory {
         Ok(names)
     }
 
-    /// The path of the directory.
+    /// Returns the directory's path as it was given to [`Self::open`].
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Whether a directory has a file of a hook of this name, valid or not.
+    /// Returns whether `directory` has a file for the named hook, valid or not.
     pub(crate) fn has_file(directory: &Path, name: &str) -> bool {
         // Assume that it exists if the directory cannot be read, so that a dead hook is not taken for a removed one.
         let path = directory.join(format!("{name}{EXTENSION}"));
@@ -143,15 +144,17 @@ impl HookDirectory {
                     name.ends_with(EXTENSION) || *name == SOURCE_NAME || is_misnamed(name)
                 })?;
                 let found = std::fs::metadata(entry.path()).ok()?;
-                let (id, changed) = (found.ino(), (found.ctime(), found.ctime_nsec()));
+                let id = found.ino();
+                let changed = (found.ctime(), found.ctime_nsec());
                 Some(format!("{name} {id} {changed:?} {}", found.len()))
             })
             .collect();
+
         files.sort();
         files
     }
 
-    /// Names the files that look like hooks, but are not read.
+    /// Warns about files that look like hooks but are ignored because of their extension, such as `.yml`.
     pub(crate) fn warn_of_misnamed(directory: &Path, print: PrintLine) {
         for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
             if entry.file_name().to_str().is_some_and(is_misnamed) {
@@ -167,12 +170,12 @@ impl HookDirectory {
         }
     }
 
-    /// The names of all hooks, sorted.
+    /// Returns the sorted names of all hooks.
     pub(crate) fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// Read and check one hook.
+    /// Reads and validates one hook.
     ///
     /// # Errors
     ///
@@ -196,7 +199,7 @@ fn is_misnamed(name: &str) -> bool {
         && (lower.ends_with(".yml") || lower.ends_with(EXTENSION))
 }
 
-/// Check all directories above `path`: as it is written, and with its symbolic links resolved.
+/// Checks the owner and mode of every ancestor of `path`, both as written and with symbolic links resolved.
 fn check_parents(path: &Path) -> Result<(), HookError> {
     let fail = |path: &Path, cause| HookError {
         path: path.to_owned(),
@@ -205,6 +208,7 @@ fn check_parents(path: &Path) -> Result<(), HookError> {
     let unreadable = |error| fail(path, Cause::Unreadable(error));
     let written = std::path::absolute(path).map_err(unreadable)?;
     let resolved = path.canonicalize().map_err(unreadable)?;
+
     for above in written
         .ancestors()
         .skip(1)
@@ -219,7 +223,7 @@ fn check_parents(path: &Path) -> Result<(), HookError> {
     Ok(())
 }
 
-/// Whether it is the id of root, or of the user of this process.
+/// Returns whether `user` is root or the user of this process.
 fn is_trusted(user: u32) -> bool {
     user == 0 || user == geteuid().as_raw()
 }
@@ -256,14 +260,16 @@ fn read_names(path: &Path) -> Result<Vec<String>, Cause> {
 }
 
 fn read_text(path: &Path) -> Result<String, Cause> {
-    // Opening a named pipe would block.
+    // Check the file type first, because opening a named pipe would block.
     let kind = std::fs::metadata(path).map_err(Cause::Unreadable)?;
     if !kind.is_file() {
         return Err(Cause::NotRegular);
     }
+
     let file = File::open(path).map_err(Cause::Unreadable)?;
     check_owner_and_mode(&file.metadata().map_err(Cause::Unreadable)?)?;
-    // Line ends are kept: those of a template are part of the file it renders.
+
+    // Preserve line endings, because a template passes them on to the rendered file.
     let bytes = user_file::read_bytes_from(file, user_file::SIZE_MAX);
     bytes.and_then(user_file::decode).map_err(Cause::Unreadable)
 }
@@ -271,6 +277,7 @@ fn read_text(path: &Path) -> Result<String, Cause> {
 fn check_owner_and_mode(metadata: &Metadata) -> Result<(), Cause> {
     let owner = metadata.uid();
     let mode = metadata.mode();
+
     if !is_trusted(owner) {
         return Err(Cause::Owner(owner));
     }

@@ -15,19 +15,19 @@ use crate::yaml::report::quoted;
 /// The longest timeout or debounce time: a day.
 const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// Without `max`, a hook by state waits at most this many quiet periods.
+/// The factor by which `wait.min` is multiplied to derive a default for `wait.max`.
 const WAITS_MAX: u32 = 10;
 
-/// The number of keys of one hook, each of which takes a watch.
+/// The maximum number of keys per hook. Each key needs its own watch.
 pub(crate) const KEYS_MAX: usize = 16;
 
-/// A refused value.
+/// A validation error: what was expected, what was found, and where.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Expected {
     pub(super) what: &'static str,
     pub(super) found: String,
     pub(super) line: usize,
-    /// The key inside the value that it is about.
+    /// The nested key that has the error, if the value is a mapping.
     pub(super) below: Option<String>,
 }
 
@@ -114,7 +114,7 @@ fn as_word(node: &Node) -> Option<String> {
     text.map(String::from)
 }
 
-/// Reads a duration, or a number of which `per_second` make a second.
+/// Reads a duration with a unit, or a bare number in units of `1 / per_second` seconds.
 fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
     let length = match as_number(node) {
         Some(number) => Duration::try_from_secs_f64(number.as_f64()? / per_second).ok(),
@@ -141,6 +141,7 @@ pub(super) fn keys(
     if !(1..=KEYS_MAX).contains(&items.len()) {
         return expected("from 1 to 16 keys", node);
     }
+
     let mut keys: Vec<String> = Vec::new();
     for item in items {
         let key = read(item)?;
@@ -154,7 +155,8 @@ pub(super) fn keys(
         }
         keys.push(key);
     }
-    // Hosts that list the further keys in another order have the same hook.
+
+    // Sort all keys but the first, so that their order does not change the hook's digest.
     keys[1..].sort();
     Ok(keys)
 }
@@ -195,6 +197,7 @@ pub(super) fn command(node: &Node) -> Result<Vec<String>, Expected> {
             .map(String::from)
             .to_vec());
     };
+
     let words = items.iter().map(|item| require(as_word(item), WORD, item));
     let words = words.collect::<Result<Vec<_>, _>>()?;
     let has_program = words.first().is_some_and(|word| !word.is_empty());
@@ -213,6 +216,7 @@ pub(super) fn environment(node: &Node) -> Result<Vec<(String, String)>, Expected
     let Value::Map(pairs) = &node.value else {
         return expected("a mapping of variable names to values", node);
     };
+
     let pairs = pairs.iter().map(|(key, value)| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
         let name = as_name(key).filter(|name| name.bytes().all(is_allowed));
@@ -221,6 +225,7 @@ pub(super) fn environment(node: &Node) -> Result<Vec<(String, String)>, Expected
             let what = "a name that does not begin with ETCD_WATCH_ or ETCD_HOOK_ (reserved)";
             return Err(Expected::inside(name, key, what, name));
         }
+
         let is_secret = crate::redact::is_secret_name(name);
         let found = if is_secret {
             String::from("another type")
@@ -289,6 +294,7 @@ pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
             &format!("the key `{name}`"),
         ));
     }
+
     let Some(value) = node.get(AT_ONCE) else {
         return expected(WHAT, node);
     };
@@ -310,8 +316,11 @@ pub(super) fn wait(node: &Node) -> Result<Wait, Expected> {
     if node.pairs().is_empty() || node.other_keys(&known).next().is_some() {
         return expected(WHAT, node);
     }
+
     let read = |name: &str| node.get(name).map(duration).transpose();
-    let (min, max) = (read("min")?, read("max")?);
+    let min = read("min")?;
+    let max = read("max")?;
+
     let default = Wait::default();
     let min = min.unwrap_or_else(|| default.min.min(max.unwrap_or(default.min)));
     let max = max.unwrap_or_else(|| default.max.max(min.saturating_mul(WAITS_MAX)));
@@ -327,7 +336,7 @@ pub(super) fn hold_without_verify(node: &Node) -> Result<Duration, Expected> {
     )
 }
 
-/// Reads seconds, or a text with its unit.
+/// Reads a number of seconds, or a duration with a unit such as `500ms`.
 pub(super) fn duration(node: &Node) -> Result<Duration, Expected> {
     const WHAT: &str = "a number of seconds or a duration such as 500ms, at most 24h";
     require(as_duration(node, 1.0), WHAT, node)

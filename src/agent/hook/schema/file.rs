@@ -1,4 +1,4 @@
-//! The schema of a hook's file: YAML in, a checked [`Hook`] or all [`Problem`]s out. Pure.
+//! Parsing a hook's YAML file into a validated [`Hook`] or a list of [`Problem`]s. This module does no I/O.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::yaml::node::{Node, Value};
 use crate::yaml::read::{Unreadable, read_first};
 use crate::yaml::strict::explain;
 
-/// The number of unknown keys that are reported.
+/// The maximum number of unknown keys that are reported.
 const UNKNOWN_KEYS_MAX: usize = 20;
 
 /// A hook as its file describes it.
@@ -28,7 +28,7 @@ pub struct Hook {
     pub(crate) api: Api,
     /// The key to watch, without a trailing slash. A v2 key has a leading one.
     pub(crate) key: String,
-    /// The further keys of a hook by state, sorted.
+    /// The watched keys other than `key`, sorted. Only a state hook can have several keys.
     pub(crate) more_keys: Vec<String>,
     pub(crate) recursive: bool,
     /// The command and its arguments; empty only with templates.
@@ -40,17 +40,17 @@ pub struct Hook {
     pub(crate) initial: bool,
     pub(crate) json: bool,
     pub(crate) retries: u32,
-    /// Whether a command that fails for the last time ends the watch.
+    /// Whether the hook stops when the last attempt of its command fails (`on-failure: stop`).
     pub(crate) stops: bool,
     /// Whether a failure restores the last good files; only with templates.
     pub(crate) rolls_back: bool,
-    /// The command that must pass after `words`.
+    /// The health check that must pass after the main command.
     pub(crate) verify: Option<Vec<String>>,
     /// The time for which `verify` must keep passing.
     pub(crate) healthy_for: Option<Duration>,
     /// The number of hosts that may change at a time; none without `rollout`.
     pub(crate) at_once: Option<u32>,
-    /// At least 1.
+    /// The maximum number of commands that run at once; at least 1.
     pub(crate) concurrency: u16,
     pub(crate) templates: Vec<Template>,
     /// Whether the command runs once for all changes together.
@@ -60,7 +60,7 @@ pub struct Hook {
     pub(crate) warnings: Vec<&'static str>,
     pub(crate) turn: TurnSettings,
     pub(crate) files: FileSettings,
-    /// None for a local hook.
+    /// The key that stores this hook's definition; `None` for a hook from a local file.
     pub(crate) source: Option<KeySource>,
     /// Whether it runs without following `source`, because the host may no longer read that key.
     pub(crate) is_detached: bool,
@@ -142,12 +142,12 @@ impl fmt::Debug for Hook {
 }
 
 impl Hook {
-    /// Whether it acts on the state of the keys, and not on each change.
+    /// Returns whether this is a state hook, which acts on the current keys instead of on each change.
     pub(crate) fn is_by_state(&self) -> bool {
         self.once || !self.templates.is_empty()
     }
 
-    /// Returns the keys that it watches.
+    /// Returns the watch subject for the hook's first key.
     pub(crate) fn subject(&self) -> Subject {
         Subject {
             api: self.api,
@@ -174,7 +174,7 @@ impl Hook {
         keys.collect()
     }
 
-    /// The files it writes and the command on one line, for a table.
+    /// Formats the destination files and the command on one line, for a table.
     pub(crate) fn command_line(&self) -> String {
         let files = self
             .templates
@@ -192,7 +192,7 @@ impl Hook {
 pub struct Problem {
     /// The line, from 1; none if it is about the file as a whole.
     pub line: Option<usize>,
-    /// The cause.
+    /// What is wrong at that place in the file.
     pub kind: ProblemKind,
 }
 
@@ -207,9 +207,9 @@ pub enum ProblemKind {
     Yaml(String),
     /// The schema has no such key.
     UnknownKey {
-        /// The key.
+        /// The key as it is written in the file.
         name: String,
-        /// The key of the schema that is nearest to it.
+        /// The most similar valid key, offered as a suggestion.
         nearest: Option<&'static str>,
     },
     /// A required key is missing.
@@ -298,6 +298,7 @@ pub(super) fn read_mapping(text: &str) -> Result<Node, Vec<Problem>> {
             return whole(line, ProblemKind::Yaml(describe_syntax_error(text, error)));
         }
     };
+
     if node.value == Value::Null {
         return whole(None, ProblemKind::Empty);
     }
@@ -338,6 +339,7 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
     if fields.problems.is_empty() {
         return Ok(hook);
     }
+
     let mut problems = fields.problems;
     problems.sort_by_key(|problem| (problem.line, problem.to_string()));
     Err(problems)
@@ -349,6 +351,7 @@ fn find_warnings(hook: &Node) -> Vec<&'static str> {
     const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
     const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";
     const HOST: &str = "`key` is used as it is written, without the host's name; watch the directory above, and read `get('/hosts/' ~ host.name ~ '/port')`";
+
     let keys = hook
         .get("key")
         .into_iter()
@@ -359,8 +362,9 @@ fn find_warnings(hook: &Node) -> Vec<&'static str> {
             .any(|name| key.contains(name))
     };
     let host = keys.filter_map(Node::scalar).any(has_variable);
+
     let mut templates = hook.get("templates").into_iter().flat_map(Node::children);
-    let mode = templates.find_map(|one| one.find_swallowed_mode("mode"));
+    let mode = templates.find_map(|template| template.find_swallowed_mode("mode"));
     let user = hook.find_swallowed("user");
     [user.map(|_| USER), mode.map(|_| MODE), host.then_some(HOST)]
         .into_iter()
@@ -368,7 +372,7 @@ fn find_warnings(hook: &Node) -> Vec<&'static str> {
         .collect()
 }
 
-/// The mapping while its values are read.
+/// A reader of a hook's YAML mapping that collects all problems instead of stopping at the first.
 struct Fields<'a> {
     mapping: &'a Node,
     problems: Vec<Problem>,
@@ -380,11 +384,13 @@ impl Fields<'_> {
         let once = self.optional("once", field::boolean).unwrap_or(false);
         let is_by_state = once || self.mapping.get("templates").is_some();
         self.check_kind(if is_by_state { State } else { Events });
+
         let words = if self.mapping.get("templates").is_some() {
             self.optional("command", field::command)
         } else {
             self.required("command", field::command)
         };
+
         let api = self.optional("api", field::api).unwrap_or(default_api);
         let recursive = self.switch("recursive", is_by_state);
         let key: Reader<String> = match api {
@@ -422,6 +428,7 @@ impl Fields<'_> {
         if on_failure == Some(OnFailure::Rollback) {
             self.check_rollback();
         }
+
         Hook {
             api,
             key: keys.next().unwrap_or_default(),
@@ -497,7 +504,9 @@ impl Fields<'_> {
         } else {
             return;
         };
-        let (key, found) = (String::from("on-failure"), String::from("rollback"));
+
+        let key = String::from("on-failure");
+        let found = String::from("rollback");
         self.problems.push(Problem {
             line: self.mapping.get(&key).map(|value| value.position.line),
             kind: ProblemKind::Value {

@@ -1,4 +1,5 @@
-//! The part of a hook that its host reports, so that `diff` and `apply` can render its stored templates. Pure.
+//! The part of a hook that its host reports, so that `diff` and `apply` can render its stored templates.
+//! This module does no I/O.
 
 use super::file::Hook;
 use super::template::{Syntax, TemplateText};

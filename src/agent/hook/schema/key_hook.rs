@@ -1,4 +1,4 @@
-//! A hook whose file is the value of a key. Pure.
+//! A hook whose definition is stored as the value of a key. This module does no I/O.
 
 use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
 use crate::agent::hook::reconcile::quote::is_name;
@@ -45,7 +45,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
     let mapping = read_mapping(text).map_err(KeyHookError::Content)?;
     let mut hook = from_node_in(&mapping, api).map_err(KeyHookError::Content)?;
 
-    // A change has one keyspace, so only keys of that keyspace can change together with the hook.
+    // Require the keyspace that stores the hook, because one change cannot update a hook and keys in different keyspaces.
     if let Some(node) = mapping.get("api")
         && hook.api != api
     {
@@ -55,7 +55,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
         });
     }
 
-    // CI renders pull requests, so a keys file must not reach CI's own files.
+    // Reject local templates, so that a pull request rendered in CI cannot read the CI machine's files.
     let mut templates = mapping
         .get("templates")
         .into_iter()
@@ -74,7 +74,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
 }
 
 impl KeySource {
-    /// Parses its text.
+    /// Parses and validates the stored hook definition.
     pub(crate) fn parse(&self) -> Result<Hook, KeyHookError> {
         parse_key_hook(self.api, &self.key, self.text.as_bytes())
     }

@@ -10,13 +10,13 @@ use Shape::{Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variab
 pub(crate) struct HookKey {
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,
-    /// Its default, or an example if it has none.
+    /// The key's default value, or an example if it has no default.
     pub(crate) value: &'static str,
     /// Whether `value` is the default.
     pub(crate) is_default: bool,
-    /// Its description, with its unit.
+    /// The help text, including the unit of the value.
     pub(crate) help: &'static str,
-    /// The hooks that take it.
+    /// The kind of hook that accepts this key.
     pub(crate) of: HookKind,
 }
 
@@ -32,7 +32,7 @@ pub(crate) enum Shape {
     Mode,
     /// A list of words, or one line for a shell.
     Command,
-    /// Texts by any name.
+    /// A mapping from arbitrary names to strings.
     Variables,
     /// A mapping with these keys.
     Group(&'static [(&'static str, Shape)]),
@@ -45,9 +45,9 @@ pub(crate) enum Shape {
 pub enum HookKind {
     /// Any hook.
     Any,
-    /// One that runs its command for each change.
+    /// A hook that runs its command for each change.
     Events,
-    /// One with `templates` or `once`, which keeps files or a service in line with the keys.
+    /// A hook with `templates` or `once`, which keeps files or a service in sync with the keys.
     State,
 }
 

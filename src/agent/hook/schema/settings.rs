@@ -1,4 +1,4 @@
-//! The keys of a hook that apply to all of its templates. Pure.
+//! The settings of a hook that apply to all of its templates. This module does no I/O.
 
 use super::field::{Expected, as_name, as_str, expected, require};
 use crate::agent::hook::subject::{Subject, is_clean};
@@ -84,7 +84,7 @@ fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
         return expected(PLAIN, node);
     }
 
-    // `key` is never expanded, so the placeholder must come after it.
+    // Skip watched keys that contain the placeholder, because it is never expanded in `key`.
     let watched = subjects
         .iter()
         .filter(|subject| !subject.key.contains(HOST))

@@ -12,7 +12,7 @@ use super::opt_in::{SourceError, is_below, read_opt_in};
 use crate::fleet::hook_keys::HookPrefixes;
 use crate::host::atomic_file;
 
-/// The number of the format.
+/// The format version of `hooks-from.json`.
 const FORMAT: u32 = 1;
 
 const FILE: &str = "hooks-from.json";
@@ -25,7 +25,7 @@ pub(in crate::agent::hook) type StoredHooks = BTreeMap<String, StoredHook>;
 pub(in crate::agent::hook) struct StoredHook {
     #[serde(flatten)]
     pub(in crate::agent::hook) source: KeySource,
-    /// The id of the cluster in which it was last found.
+    /// The ID of the cluster in which the hook was last seen.
     pub(in crate::agent::hook) cluster: String,
 }
 
@@ -42,7 +42,7 @@ impl StoredHook {
             .map_err(|error| SourceError::Hook(self.source.label(), error))
     }
 
-    /// Returns whether a host with these prefixes takes it.
+    /// Returns whether the hook's key is below one of `prefixes`, in the same keyspace.
     pub(in crate::agent::hook) fn is_among(&self, prefixes: &HookPrefixes) -> bool {
         let covers = |prefix: &String| is_below(&self.source.key, prefix);
         self.source.api == prefixes.api && prefixes.prefixes.iter().any(covers)

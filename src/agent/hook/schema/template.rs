@@ -1,4 +1,4 @@
-//! The schema of `templates` in a hook's file: each renders one file. Pure.
+//! The schema of `templates` in a hook's file. Each template renders one file. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use super::keys::{TEMPLATE_ITEM_KEYS, names};
 use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
 
-/// In a check, stands for the path of the new file.
+/// The placeholder in a check command for the path of the new file.
 const PATH: &str = "{{path}}";
 
 const SOURCE_KEY: &str = "source-key";
@@ -21,7 +21,7 @@ const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `sourc
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Template {
     pub(crate) text: TemplateText,
-    /// An absolute path.
+    /// The absolute path of the rendered file.
     pub(crate) dest: PathBuf,
     /// The permissions; none to keep those of the file.
     pub(crate) mode: Option<u32>,
@@ -78,11 +78,11 @@ pub(crate) enum Syntax {
 /// The source of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TemplateText {
-    /// In this file; a relative path is below the directory of the hooks.
+    /// A template file. A relative path starts at the hook directory.
     File(PathBuf),
-    /// In the hook's file.
+    /// Template text written in the hook's file.
     Inline(String),
-    /// In this key of the hook.
+    /// A watched key whose value is the template.
     Key(String),
 }
 
@@ -96,7 +96,7 @@ pub(crate) enum Check {
 }
 
 impl Check {
-    /// The command for the new file at `path`.
+    /// Returns the check's command line, with `{{path}}` replaced by `path`.
     pub(crate) fn command(&self, path: &str) -> Vec<String> {
         let spaced = "{{ path }}";
         match self {
@@ -113,7 +113,7 @@ impl Check {
     }
 }
 
-/// A path as one word of a shell's command line.
+/// Quotes a path as one shell word, if necessary.
 fn quote(path: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.,:@+%=".contains(&byte);
     if path.bytes().all(is_plain) {
@@ -130,6 +130,7 @@ pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
     if items.is_empty() {
         return expected("at least one template", node);
     }
+
     let mut paths = BTreeSet::new();
     let templates = items.iter().map(|item| {
         let template = template(item)?;
@@ -155,6 +156,7 @@ pub(super) fn resolve_keys(
     subjects: &[Subject],
 ) -> Result<(), Expected> {
     const WHAT: &str = "a key that the hook watches: at or below its `key`, and in v2 without a name that begins with _";
+
     for (template, item) in templates.iter_mut().zip(node.children()) {
         if let (TemplateText::Key(key), Some(value)) = (&mut template.text, item.get(SOURCE_KEY)) {
             let resolve =
@@ -295,12 +297,14 @@ fn owner(value: &Node) -> Result<String, Expected> {
     let number = field::as_integer::<u64>(value).map(|number| number.to_string());
     let text = number.or_else(|| as_str(value).map(String::from));
     let text = text.unwrap_or_default();
+
     let is_part =
         |part: &str| !part.contains(|letter: char| letter.is_whitespace() || letter.is_control());
     let parts: Vec<&str> = text.split(':').collect();
     let is_valid = parts.len() <= 2
         && parts.iter().any(|part| !part.is_empty())
         && parts.into_iter().all(is_part);
+
     if is_valid {
         Ok(text)
     } else {

@@ -1,4 +1,4 @@
-//! The keys of a hook that shape its turns, and its part in the turns of other hosts. Pure.
+//! The settings for a hook's turn in a rollout, and for whether other hosts wait for it. This module does no I/O.
 
 use std::time::Duration;
 
@@ -82,7 +82,7 @@ pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
         names.push(require(name, NAME, item)?.to_owned());
     }
 
-    // Hosts that list the names in another order have the same hook.
+    // Sort the names, so that their order does not change the hook's digest.
     names.sort();
     names.dedup();
     Ok(names)

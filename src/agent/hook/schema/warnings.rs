@@ -1,4 +1,4 @@
-//! Warnings about the text of a valid hook file. Pure.
+//! Warnings about the text of a valid hook file. This module does no I/O.
 
 use super::file::Hook;
 

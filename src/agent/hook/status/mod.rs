@@ -1,5 +1,5 @@
 //! The status of hooks: one set of numbers for systemd, `etcdctl hook status`, and any other reader of the status
-//! files. Pure, except for [`read_all`].
+//! files. The only I/O is reading: status files, hook files, `/proc` and the clock.
 
 mod report;
 mod source;
@@ -37,18 +37,18 @@ pub(crate) type Statuses = BTreeMap<String, HookStatus>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HookStatus {
-    /// The key it watches.
+    /// The watched key, formatted for display.
     pub(crate) key: String,
-    /// The directory of its file. Releases before 0.4.0 did not record it.
+    /// The directory of the hook's file. Releases before 0.4.0 did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) directory: Option<PathBuf>,
     /// The label of the key that holds its file; none for a local hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
-    /// Whether that key has another value by now, so that it applies nothing.
+    /// Whether the hook's definition in the `source` key has changed, so that this version applies nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_outdated: bool,
-    /// The reason why no other value of that key replaces it.
+    /// The reason why the new definition in the `source` key cannot replace the running hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_obstacle: Option<String>,
     /// The state of `hooks-from`, in the entry of that name, which is not a hook.
@@ -60,21 +60,21 @@ pub(crate) struct HookStatus {
     /// The inputs of its templates, for the report of this host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<TemplateInputs>,
-    /// When it was started or reloaded. Earlier releases did not record it.
+    /// The time at which the hook was started or reloaded. Earlier releases did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) started_at: Option<u64>,
     /// The index up to which changes are handled; none before the cluster was reached.
     pub(crate) index: Option<u64>,
     /// Whether the keys are not being watched, so that changes may be unknown.
     pub(crate) is_cut_off: bool,
-    /// The error that keeps it from its keys.
+    /// The error that prevents the hook from reading or watching its keys.
     pub(crate) cut_off_by: Option<String>,
-    /// When that error began.
+    /// The time at which the hook lost access to its keys.
     #[serde(skip)]
     pub(crate) cut_off_since: Option<u64>,
     /// The warning that its user may read only a part of its keys.
     pub(crate) unreadable: Option<String>,
-    /// The warning that it has no keys, while the other keyspace or spelling has some.
+    /// The warning that the hook finds no keys, but would with the other API or a different leading slash.
     pub(crate) elsewhere: Option<String>,
     /// The warnings about the names in `services` that matched nothing in its last turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -91,13 +91,13 @@ pub(crate) struct HookStatus {
     /// The reason why it does not follow a new cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Hold>,
-    /// The cause of the failure after which it has returned to its last good files.
+    /// The cause of the failure that made the hook restore its last good files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rolled_back: Option<String>,
-    /// The failure on another host for which it does not apply the present state.
+    /// The failure on another host that stops this hook from applying the current keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) halted: Option<String>,
-    /// The reason why it does not have its turn yet.
+    /// The reason why the hook is still waiting for its turn in a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queued: Option<String>,
     /// Whether it was stopped by a failure (`on-failure: stop`).
@@ -110,13 +110,13 @@ pub(crate) struct HookStatus {
     pub(crate) succeeded_at: Option<u64>,
     /// The process that runs the hook, and when it was started, in the kernel's unit.
     pub(crate) process: Option<(u32, u64)>,
-    /// Whether that process has not been stopped, so that its end is a fault. Earlier releases did not record it.
+    /// Whether the process is expected to run, so that its absence is a fault. Earlier releases did not record it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) should_run: bool,
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// Its keys and its progress, if announcers wait for it. [`HookStatus::to_follower`] adds whether it is failing.
+    /// The hook's keys and progress, if service announcers wait for it. [`HookStatus::to_follower`] adds the failure flag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys and the progress of a state hook. [`HookStatus::to_progress`] adds the obstacles that its guard does not know.
@@ -152,7 +152,7 @@ pub(crate) struct Failing {
     pub(crate) cause: String,
     /// The number of attempts that failed in a row.
     pub(crate) tries: u64,
-    /// When the first of them failed.
+    /// The time of the first of the consecutive failures.
     pub(crate) since: u64,
     /// Whether the keys or the hook file have failed in a rollout, whose record then has the cause too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -162,32 +162,32 @@ pub(crate) struct Failing {
 /// The present state of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
-    /// No process runs it.
+    /// No process runs the hook.
     NotRunning,
-    /// It cannot reach or read its keys, or has not yet.
+    /// The hook cannot reach or read its keys, or has not read them yet.
     Waiting,
     /// It changes nothing, because a new cluster lacks its keys, or the key of its file is unusable.
     Held,
     /// Its last attempt failed.
     Failing,
-    /// A failure has stopped it.
+    /// A failure has stopped the hook (`on-failure: stop`).
     Stopped,
-    /// It has its last good files, because the present state has failed.
+    /// The hook has restored its last good files, because applying the current keys failed.
     RolledBack,
-    /// It keeps its files, because the present state has failed on another host.
+    /// The hook keeps its files, because applying the current keys failed on another host.
     Halted,
     /// It waits for its turn in a rollout.
     Queued,
     /// A command runs, or its templates are being rendered.
     Running,
-    /// Nothing is to be done for the part of its keys that it may read.
+    /// The hook is up to date, but may read only some of its keys.
     Partial,
-    /// Nothing is to be done.
+    /// The hook has handled all changes.
     UpToDate,
 }
 
 impl Condition {
-    /// Its name.
+    /// Returns the name shown in status output.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::NotRunning => NOT_RUNNING,
@@ -292,7 +292,7 @@ impl HookStatus {
         self.process.is_some_and(|(id, _)| id != std::process::id())
     }
 
-    /// Records that the keys cannot be reached or read. Returns whether they could until now.
+    /// Records that the keys cannot be reached or read. Returns true if no error was recorded before.
     pub(super) fn block(&mut self, cause: &str) -> bool {
         self.is_cut_off = true;
         self.cut_off_since.get_or_insert_with(now);
@@ -306,14 +306,14 @@ impl HookStatus {
         self.cut_off_by.take().is_some()
     }
 
-    /// A command or an attempt has succeeded.
+    /// Records a successful attempt, and clears the failure streak.
     pub(super) fn succeed(&mut self, now: u64) {
         self.successes += 1;
         self.succeeded_at = Some(now);
         self.failing = None;
     }
 
-    /// A command or an attempt has failed.
+    /// Records a failed attempt, and starts or extends the failure streak.
     pub(super) fn fail(&mut self, cause: String, now: u64) {
         self.failures += 1;
         let before = self.failing.take();
@@ -342,12 +342,14 @@ impl HookStatus {
             parts.push(failing.to_string());
         }
         parts.extend(self.describe_delay());
+
         if self.is_rendering() {
             parts.push(String::from("rendering"));
         }
         if let Some(since) = self.running_since {
             parts.push(format!("running {} s", now.saturating_sub(since)));
         }
+
         parts.extend(self.unreadable.clone());
         parts.extend(
             self.elsewhere
@@ -405,7 +407,7 @@ pub(crate) fn list_notices(hooks: &Statuses) -> Vec<String> {
     lines
 }
 
-/// One line about all hooks, such as `2 failing (proxy: exit 1, 3 tries; motd: exit 2, 1 try), 1 running 40 s`.
+/// Summarizes all hooks on one line, like `2 failing (proxy: exit 1, 3 tries; motd: exit 2, 1 try), 1 running 40 s`.
 pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
     let mut parts = Vec::new();
     for condition in [
@@ -416,15 +418,16 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         Condition::Halted,
         Condition::Queued,
     ] {
-        let such: Vec<_> = hooks
+        let matching: Vec<_> = hooks
             .iter()
             .filter(|(_, hook)| hook.condition() == condition)
             .collect();
-        if such.is_empty() {
+        if matching.is_empty() {
             continue;
         }
-        let mut part = format!("{} {} (", such.len(), condition.name());
-        for (index, (name, hook)) in such.iter().take(NAMED_MAX).enumerate() {
+
+        let mut part = format!("{} {} (", matching.len(), condition.name());
+        for (index, (name, hook)) in matching.iter().take(NAMED_MAX).enumerate() {
             let separator = if index == 0 { "" } else { "; " };
             let cause = hook.held.as_ref().map(Hold::describe);
             let cause = cause.or_else(|| hook.describe_source());
@@ -433,13 +436,14 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
             // Writing to a string cannot fail.
             let _ = write!(part, "{separator}{name}: {}", cause.unwrap_or_default());
         }
-        part.push_str(if such.len() > NAMED_MAX {
+        part.push_str(if matching.len() > NAMED_MAX {
             "; ...)"
         } else {
             ")"
         });
         parts.push(part);
     }
+
     let live = hooks.values().filter(|hook| hook.process.is_some());
     let running: Vec<u64> = live.filter_map(|hook| hook.running_since).collect();
     if let Some(oldest) = running.iter().min() {
@@ -458,10 +462,10 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
         Condition::Partial,
         Condition::UpToDate,
     ] {
-        let mut such = hooks.values().filter(|hook| hook.condition() == condition);
-        let count = such.clone().count();
+        let mut matching = hooks.values().filter(|hook| hook.condition() == condition);
+        let count = matching.clone().count();
         if count > 0 {
-            let cause = such.find_map(|hook| Some(format!(" ({})", hook.cut_off_by.as_ref()?)));
+            let cause = matching.find_map(|hook| Some(format!(" ({})", hook.cut_off_by.as_ref()?)));
             parts.push(format!(
                 "{count} {}{}",
                 condition.name(),
@@ -469,6 +473,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
             ));
         }
     }
+
     let mut misled = hooks
         .iter()
         .filter(|(_, hook)| hook.process.is_some() && hook.elsewhere.is_some());
@@ -482,7 +487,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
     parts.join(", ")
 }
 
-/// The statuses that the hooks of a state directory have written. One whose process has ended is not running.
+/// Reads all status files in a state directory. A hook whose process has ended is reported as not running.
 ///
 /// # Errors
 ///
@@ -502,16 +507,18 @@ pub(crate) fn read_all(directory: &Path) -> std::io::Result<Statuses> {
     Ok(hooks)
 }
 
-/// Reads a status file. It has no process if that has ended.
+/// Reads a status file, and clears `process` if that process has ended.
 pub(super) fn read(path: &Path) -> Option<HookStatus> {
     let mut status: HookStatus = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-    status
-        .process
-        .take_if(|(id, started)| started_at(*id) != Some(*started));
+    if let Some((id, started)) = status.process
+        && started_at(id) != Some(started)
+    {
+        status.process = None;
+    }
     Some(status)
 }
 
-/// When a process was started, in the kernel's unit; none if it does not exist.
+/// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
 pub(super) fn started_at(process: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
     // The name of the program, in parentheses, may have spaces; the 20th field after it is the time.
@@ -519,7 +526,7 @@ pub(super) fn started_at(process: u32) -> Option<u64> {
     rest.split(' ').nth(19)?.parse().ok()
 }
 
-/// The present time.
+/// Returns the current Unix time in seconds.
 pub(crate) fn now() -> u64 {
     let since = std::time::UNIX_EPOCH.elapsed();
     since.map_or(0, |since| since.as_secs())

@@ -4,7 +4,7 @@ use super::{Condition, HookStatus, Statuses, now};
 use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The seconds without its keys after which a hook cannot apply changes. A change of the leader takes less.
+/// Seconds without access to its keys after which a hook is reported as unable to apply changes. Outlasts an election.
 const CUT_OFF_MAX: u64 = 10;
 
 /// Returns the hooks for the report of this host.

@@ -26,7 +26,7 @@ const NEWER: [&str; 10] = [
     "debug",
 ];
 
-/// The command line.
+/// Returns the definition of `etcdctl exec-watch`.
 pub(crate) fn command() -> Command {
     Command::new("exec-watch")
         .about("Run a command for each change of a key.")
@@ -93,13 +93,14 @@ pub(crate) fn command() -> Command {
 
 /// Watch a key and run the command for each change.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    // Here --timeout is the timeout of the command, not of a response.
+    // Clear the request timeout, because here --timeout limits the command instead.
     let global = GlobalOptions {
         timeout: None,
         ..global.clone()
     };
     let plan = plan(matches);
     crate::agent::hook::raise_open_files();
+
     serve(
         &global,
         read_api(matches) == Api::V2,
@@ -116,6 +117,7 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
     let words = args::read_command(matches);
     let key = args::text(matches, "key").filter(|key| !key.is_empty() && !words.is_empty());
     let key = key.ok_or_else(|| Exit::refused("Key and command to exec required"))?;
+
     let given =
         |name: &&str| matches.value_source(name) == Some(clap::parser::ValueSource::CommandLine);
     let timeout = matches.get_one::<f64>("timeout").copied();
@@ -125,7 +127,9 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
             .filter(|limit| !limit.is_zero())
             .ok_or_else(|| Exit::usage("--timeout: expected a number of seconds above 0"))
     });
-    let (api, recursive) = (read_api(matches), matches.get_flag("recursive"));
+
+    let api = read_api(matches);
+    let recursive = matches.get_flag("recursive");
     if api.is_prefix(key) && !recursive {
         return Err(Exit::usage(format!(
             "{key:?}: expected a key without / at its end, or --recursive for the keys below it"
@@ -134,6 +138,7 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
     let key = api
         .to_key(key)
         .ok_or_else(|| Exit::usage(format!("{key:?}: expected a key without //, . or .. in it")))?;
+
     Ok(Plan {
         name: None,
         subject: Subject {
@@ -163,7 +168,7 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
             Some(_) => OnFailure::Continue,
             None => OnFailure::Unset,
         },
-        // 0.4 printed no exit codes: with the flags of 0.4 alone stderr stays as it was.
+        // Print exit codes only with a newer flag or under journald, so that stderr otherwise matches etcdctl 0.4.
         prints_codes: NEWER.iter().any(given) || std::env::var_os("JOURNAL_STREAM").is_some(),
         state: matches.get_one::<PathBuf>("state").cloned(),
     })

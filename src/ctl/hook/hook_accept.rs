@@ -28,7 +28,7 @@ pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Releases hooks with this state directory.
+/// Lets the held hooks in the state directory follow the new cluster, and prints their names.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,
@@ -38,6 +38,7 @@ pub(crate) fn run(
         Accept::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
     let names = accept_cluster(directory, &names)
         .map_err(|error| Exit::usage(format!("hook accept: {error}")))?;
+
     let text = if names.is_empty() {
         String::from("no hook is held\n")
     } else {

@@ -29,7 +29,8 @@ pub(crate) fn check(
     must_render: bool,
     mut errors: Vec<String>,
 ) -> Result<(), Exit> {
-    let (mut plans, mut subjects) = (Vec::new(), Vec::new());
+    let mut plans = Vec::new();
+    let mut subjects = Vec::new();
     for name in names {
         for warning in hooks
             .read(name)
@@ -38,6 +39,7 @@ pub(crate) fn check(
         {
             print_line(Some(name), &format!("warning: {warning}"));
         }
+
         match HookPlan::read(hooks, name, Path::new("")) {
             Ok(plan) => {
                 subjects.extend(plan.subjects().into_iter().map(|subject| (name, subject)));
@@ -90,6 +92,7 @@ pub(crate) fn check(
             print_line(None, &format!("warning: templates not rendered: {reason}"));
         }
     }
+
     if errors.is_empty() {
         Ok(())
     } else {
@@ -161,6 +164,7 @@ fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
             writers.extend(plan.resolved_dests().into_iter().map(|dest| (dest, name)));
         }
     }
+
     let mut errors = Vec::new();
     for plan in checked {
         for dest in plan.resolved_dests() {
@@ -190,7 +194,8 @@ pub(crate) fn print_differences(
     names: &[String],
     state: &Path,
 ) -> Result<(), Exit> {
-    let (mut plans, mut subjects) = (Vec::new(), Vec::new());
+    let mut plans = Vec::new();
+    let mut subjects = Vec::new();
     for name in names {
         let plan = HookPlan::read(hooks, name, state);
         let plan = plan.map_err(|error| Exit::plain(1, error.to_string()))?;
@@ -202,10 +207,12 @@ pub(crate) fn print_differences(
             }
         }
     }
+
     warn_of_keys_elsewhere(global, &subjects)?;
     if plans.is_empty() {
         return Ok(());
     }
+
     run(async || {
         let client = open(global, &plans).await?.client;
         let mut previewer = Previewer::default();
@@ -216,6 +223,7 @@ pub(crate) fn print_differences(
                 .map_err(|failure| failure.error)?;
             let files =
                 files.map_err(|error| Exit::plain(1, format!("{}: error: {error}", plan.name)))?;
+
             for file in files {
                 if file.diff.is_empty() {
                     print_line(
@@ -259,10 +267,11 @@ fn warn_of_keys_elsewhere(
 ) -> Result<(), Exit> {
     run(async || {
         let client = Session::new(global).client;
-        // This selects a member that responds.
+        // Request /version first, so that the client selects a reachable member.
         if subjects.is_empty() || client.send(&Request::page("/version")).await.is_err() {
             return Ok(());
         }
+
         for (name, subject) in subjects {
             match find_if_empty(&client, subject).await {
                 Ok(Some(text)) => print_line(Some(name), &format!("warning: {text}")),

@@ -12,7 +12,7 @@ use crate::ctl::{Exit, args};
 use crate::host::stderr;
 use crate::user_file;
 
-/// The command line.
+/// Returns the definition of `etcdctl hook convert`.
 pub(crate) fn command() -> Command {
     let path = |name| Arg::new(name).value_parser(value_parser!(PathBuf));
     Command::new("convert")
@@ -50,6 +50,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
         args::text(matches, "prefix").unwrap_or_default(),
     )
     .map_err(|error| Exit::plain(1, format!("{}: error: {error}", file.display())))?;
+
     let beside = || {
         let directory = file
             .parent()
@@ -61,8 +62,10 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
         .cloned()
         .unwrap_or_else(beside);
     let template = templates.join(&resource.src);
+
     let (hook, remarks) = resource.to_hook(&read(&template)?, read_api(matches));
     output::print(&hook)?;
+
     if resource.has_separate_keys() && matches.value_source("api") != Some(ValueSource::CommandLine)
     {
         stderr::line(format_args!(
@@ -71,6 +74,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
             file.display()
         ));
     }
+
     let has_errors = remarks.iter().any(|remark| remark.is_error);
     for remark in remarks {
         let kind = if remark.is_error { "error" } else { "note" };
@@ -83,6 +87,7 @@ pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
             None => stderr::line(format_args!("{}: {kind}: {}", file.display(), remark.text)),
         }
     }
+
     if has_errors {
         return Err(Exit::plain(
             1,

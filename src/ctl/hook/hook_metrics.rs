@@ -12,7 +12,7 @@ use crate::ctl::terminal::output;
 use crate::host::atomic_file;
 use crate::metrics::{Format, HOOK_TABLE, Sample};
 
-/// The command line.
+/// Returns the definition of `etcdctl hook metrics`.
 pub(crate) fn command() -> Command {
     Command::new("metrics")
         .about("Print the status of the hooks and backups of this host as metrics for Prometheus.")
@@ -34,6 +34,7 @@ pub(crate) fn command() -> Command {
 pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
     let (hooks, backup) = hook_status::read(directory)?;
     let text = encode(&hooks, backup, status::now());
+
     let Some(file) = matches.get_one::<PathBuf>("file") else {
         return Ok(output::print(&text)?);
     };
@@ -48,6 +49,7 @@ fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
             sample.set_for(metric, [name], value);
         }
     }
+
     if let Some(backup) = backup {
         sample.set("oxetcd_backup_failing", backup.failure.is_some().into());
         sample.set("oxetcd_backup_overdue", backup.is_overdue.into());

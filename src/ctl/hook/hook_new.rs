@@ -64,7 +64,7 @@ wait: {min: 1, max: 10}
 # command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
 "#;
 
-/// The command line.
+/// Returns the definition of `etcdctl hook new`.
 pub(crate) fn command() -> Command {
     Command::new("new")
         .about("Create a hook file from a commented example.")
@@ -92,6 +92,7 @@ pub(crate) fn run(
             format!("hook new: {name:?} is not a valid name, expected letters, digits, -, _ and .");
         return Err(Exit::usage(message));
     }
+
     let mut text = TEXT.replace("NAME", name);
     let is_default = matches.value_source("api") == Some(ValueSource::DefaultValue);
     if read_api(matches) == Api::V3 || is_default && global.mode == Mode::Etcd {
@@ -100,6 +101,7 @@ pub(crate) fn run(
     if matches.get_flag("print") {
         return Ok(output::print(&text)?);
     }
+
     let path = directory.join(format!("{name}.yaml"));
     let failed = |error| Exit::usage(format!("cannot write {}: {error}", path.display()));
     let mut file = OpenOptions::new()
@@ -109,6 +111,7 @@ pub(crate) fn run(
         .open(&path)
         .map_err(failed)?;
     file.write_all(text.as_bytes()).map_err(failed)?;
+
     let json = json!({ "file": path });
     let text = format!("{}\n", path.display());
     Ok(global.output.print_result(&text, &json)?)

@@ -11,7 +11,7 @@ use crate::agent::hook::status::{self, HookStatus, Statuses};
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, GlobalOptions, Output};
 
-/// The command line.
+/// Returns the definition of `etcdctl hook status`.
 pub(crate) fn command() -> Command {
     Command::new("status")
         .about("Print the status of the hooks of this host, with the causes of failures.")
@@ -55,6 +55,7 @@ fn to_table(hooks: &Statuses, now: u64) -> String {
     if hooks.is_empty() {
         return String::from("no hook has run\n");
     }
+
     let row = |(name, hook): (&String, &HookStatus)| {
         let index = hook
             .index
@@ -97,9 +98,10 @@ fn to_json(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
             (name.clone(), value)
         })
         .collect();
-    let mut all = json!({ "summary": status::summarize(hooks, now), "hooks": hooks_json });
+
+    let mut report = json!({ "summary": status::summarize(hooks, now), "hooks": hooks_json });
     if let Some(backup) = backup {
-        all["backup"] = json!(backup);
+        report["backup"] = json!(backup);
     }
-    format!("{all}\n")
+    format!("{report}\n")
 }

@@ -43,7 +43,7 @@ const NAME_WIDTH: usize = 26;
 /// The width of the descriptions of keys, so that their lines fit a terminal of 80 columns.
 const HELP_WIDTH: usize = 50;
 
-/// The description of a hook's file, from the schema.
+/// Generates the help text for hook files from the schema.
 pub(super) fn describe_file() -> String {
     let describe = |keys: &[HookKey], kind: HookKind| -> String {
         keys.iter()
@@ -51,6 +51,7 @@ pub(super) fn describe_file() -> String {
             .map(describe_key)
             .collect()
     };
+
     format!(
         "A hook is a YAML file NAME.yaml in {DIRECTORY}, with these keys (shown with their default, or an \
          example):\n\n{}\nBy default the command runs for each change, with the environment variables of \
@@ -72,6 +73,7 @@ fn describe_key(key: &HookKey) -> String {
         lines.push_str(&format!("  {first}\n"));
         first.clear();
     }
+
     for line in wrap(key.help) {
         lines.push_str(&format!("  {first:NAME_WIDTH$} {line}\n"));
         first.clear();
@@ -79,7 +81,7 @@ fn describe_key(key: &HookKey) -> String {
     lines
 }
 
-/// The lines of a text of at most [`HELP_WIDTH`] characters. clap wraps it too, but without indentation.
+/// Wraps text at [`HELP_WIDTH`] columns. clap's own wrapping would lose the indentation.
 fn wrap(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
@@ -94,11 +96,12 @@ fn wrap(text: &str) -> Vec<String> {
     lines
 }
 
-/// The command line.
+/// Returns the definition of `etcdctl hook` and its subcommands.
 pub(super) fn command() -> Command {
     let directory = directory_option();
     let names = Arg::new("name").value_name("NAME").num_args(0..);
     let about = "Manage the hooks that rewrite files and reload services when keys change.";
+
     Command::new("hook")
         .about(about)
         .long_about(format!("{about}\n\n{}", describe_file()))
@@ -260,7 +263,7 @@ fn open_all(matches: &ArgMatches, state: &Path) -> Result<HookDirectory, Exit> {
     Ok(hooks)
 }
 
-/// The names that were given, or none; each must exist.
+/// Returns the hook names on the command line. Fails if a named hook does not exist.
 fn given_names<'a>(
     hooks: &HookDirectory,
     matches: &'a ArgMatches,
@@ -272,7 +275,7 @@ fn given_names<'a>(
     }
 }
 
-/// The names that were given; without any, those of all hooks.
+/// Returns the hook names on the command line, or all hook names if none was given.
 fn names_or_all(hooks: &HookDirectory, matches: &ArgMatches) -> Result<Vec<String>, Exit> {
     let names = given_names(hooks, matches)?;
     if names.is_empty() {
@@ -332,6 +335,7 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
     if all != names.is_empty() {
         return Err(Exit::usage("hook run: expected names of hooks, or --all"));
     }
+
     let state = state_directory(matches);
     std::fs::create_dir_all(&state)
         .map_err(|error| Exit::usage(format!("cannot create {}: {error}", state.display())))?;
@@ -340,6 +344,7 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         names: (!all).then(|| names.into_iter().cloned().collect()),
         state,
     };
+
     let mut errors = Vec::new();
     let loaded = set.load(|error| errors.push(error.to_string()));
     if !all && !errors.is_empty() {
@@ -355,6 +360,7 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
     else {
         return Err(Exit::usage("no hook to run"));
     };
+
     let uses_v2 = loaded.values().flatten().any(|hook| hook.api() == Api::V2);
     serve(
         global,
@@ -376,6 +382,7 @@ fn state_directory(matches: &ArgMatches) -> PathBuf {
         let first = all.split(':').next().filter(|first| !first.is_empty());
         first.map(PathBuf::from)
     };
+
     let given = matches.get_one::<PathBuf>("state-dir").cloned();
     given
         .or_else(of_systemd)

@@ -94,7 +94,7 @@ struct HostRenderer<'a> {
     keys: &'a SiteKeys,
     host: OfflineHost,
     root: PathBuf,
-    /// The hook of each `dest` so far.
+    /// The name of the hook that writes each destination path, for detecting conflicts.
     writers: BTreeMap<PathBuf, String>,
 }
 
@@ -138,7 +138,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         results.push(result);
     }
 
-    // Check only now, because a file may include one of another hook.
+    // Run the checks after all files are written, because a file may include another hook's file.
     if flags.check {
         session::runtime()?.block_on(run_checks(&hooks, &keys, &mut results))?;
     }
@@ -290,7 +290,7 @@ fn report(global: &GlobalOptions, results: &[HookResult]) -> Result<(), Exit> {
         }
     }
 
-    // A closed pipe must not hide the errors.
+    // Report hook errors before a print error, so that a closed pipe does not hide them.
     let printed = global
         .output
         .print_result(&paths, &json!({ "hooks": results }));

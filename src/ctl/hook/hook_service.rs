@@ -16,7 +16,7 @@ use crate::yaml::report::escape_controls;
 /// The behaviour if no member can be reached at start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectRetry {
-    /// Fail.
+    /// Exit with the connection error.
     Never,
     /// Start the watches, which retry and report that they wait.
     UntilReached,
@@ -45,6 +45,7 @@ where
             None => Ok(0),
         }
     });
+
     runtime.shutdown_timeout(Duration::ZERO);
     match outcome? {
         0 => Ok(()),
@@ -52,7 +53,7 @@ where
     }
 }
 
-/// A client of the cluster; none if a signal came first.
+/// Connects to the cluster. Returns `None` if a shutdown signal arrives first.
 async fn connect(
     global: &GlobalOptions,
     uses_v2: bool,
@@ -62,12 +63,13 @@ async fn connect(
     let connecting = async {
         let session = Session::new(global);
         if !uses_v2 {
-            // etcd may not serve the v2 list of members. A v3 watch fetches it from a member of this project.
+            // Defer member discovery to the v3 watch, because upstream etcd may not serve the v2 member list.
             if global.sync && !global.members.iter().all(Address::is_socket) {
                 session.client.sync_later();
             }
             return Ok(session.client);
         }
+
         match session.sync().await {
             Ok(()) => {}
             Err(exit) if retry == ConnectRetry::Never => return Err(exit),
@@ -78,6 +80,7 @@ async fn connect(
         }
         Ok(session.client)
     };
+
     tokio::select! {
         client = connecting => client.map(Some),
         () = shutdown.requested() => Ok(None),
@@ -86,10 +89,10 @@ async fn connect(
 
 /// Print a line for people to stderr.
 pub(crate) fn print_line(hook: Option<&str>, text: &str) {
-    // The lines of a hook, and of `exec-watch`, quote keys and values.
+    // Escape control characters, because the text may quote keys and values.
     let text = escape_controls(text);
     let hook = hook.map(|name| format!("{name}: ")).unwrap_or_default();
-    // Fails only if stderr is closed.
+    // Ignore errors, because there is nowhere to report a closed stderr.
     let _ = writeln!(std::io::stderr(), "etcdctl: {hook}{text}");
 }
 
@@ -103,7 +106,7 @@ impl From<ReadError> for Exit {
     }
 }
 
-/// The exit for a watch that failed.
+/// Converts the error of a watch to an exit code and message.
 pub(crate) fn to_exit(error: &RunError) -> Exit {
     match error {
         RunError::Cluster(error) => Exit::from(error.clone()),

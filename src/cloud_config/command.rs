@@ -157,7 +157,7 @@ fn source_arguments() -> [Arg; 7] {
     [
         source("join")
             .value_name("FILE")
-            .conflicts_with_all(["validate", "sections"])
+            .conflicts_with("validate")
             .help("Join a fleet: apply FILE (- for standard input), and keep it for later boots. Refuses a host whose own keys would be lost"),
         source("from-file")
             .value_name("FILE")

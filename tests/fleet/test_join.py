@@ -98,7 +98,7 @@ def test_the_document_is_applied_kept_and_safe_to_repeat(server, to_user_data):
 
 @pytest.mark.parametrize(
     ("write", "contents"),
-    [("set /k v", "1 key"), ("v3 put k v", "1 key"), ("role add app", "users, roles or leases")],
+    [("set /k v", "1 key or directory"), ("v3 put k v", "1 key or directory"), ("role add app", "users, roles or leases")],
 )
 def test_a_host_with_data_of_its_own_is_refused(server, write, contents):
     server.start()

@@ -39,7 +39,7 @@ pub(in crate::cloud_config) enum Conflict {
     ForeignData { directory: String },
     #[error(
         "this host would lose its own data: {directory} holds {contents}, and the document {change}. Save the keys with \
-         'etcdctl export'. To join without them, run 'systemctl stop etcd; mv {directory} {directory}.old', and repeat \
+         'etcdctl export', for 'etcdctl import' after the join. Then run 'systemctl stop etcd; mv {directory} {directory}.old', and repeat \
          this command"
     )]
     WouldLose {
@@ -188,7 +188,7 @@ fn describe(member: &StoredMember) -> String {
         return format!("a cluster of {members} with users, roles or leases");
     }
 
-    let keys = counted(member.client_keys, "key", "keys");
+    let keys = counted(member.client_keys, "key or directory", "keys and directories");
     format!("a cluster of {members} with {keys}")
 }
 

@@ -60,7 +60,6 @@
 pub mod access;
 mod agent;
 mod api;
-mod backoff;
 #[doc(hidden)]
 pub mod backup;
 #[doc(hidden)]
@@ -81,9 +80,6 @@ pub mod console;
 pub mod ctl;
 #[doc(hidden)]
 pub mod discovery;
-mod duration;
-mod environment_file;
-mod escape;
 mod fleet;
 mod grpc;
 #[doc(hidden)]
@@ -99,22 +95,18 @@ pub mod membership;
 pub mod metrics;
 #[cfg(test)]
 mod mutation_tests;
-mod nearest;
 #[doc(hidden)]
 pub mod net;
-mod plural;
 mod proto;
-mod redact;
 #[doc(hidden)]
 pub mod server;
 mod service;
 #[doc(hidden)]
 pub mod store;
-mod tick;
 #[doc(hidden)]
 pub mod transport;
 mod upstream;
-mod user_file;
+mod util;
 #[doc(hidden)]
 pub mod wal;
 mod yaml;

@@ -64,7 +64,7 @@ impl BackupStatus {
         let result = words.next().unwrap_or("not recorded");
         let age: Vec<&str> = words.take_while(|word| !word.starts_with('#')).collect();
         let hours = age.first().and_then(|hours| hours.parse::<u64>().ok());
-        let age_max = match crate::duration::parse(&age.join(" ")) {
+        let age_max = match crate::util::duration::parse(&age.join(" ")) {
             Ok(length) => length.as_secs(),
             Err(_) => hours.unwrap_or(AGE_HOURS_MAX).saturating_mul(HOUR),
         };

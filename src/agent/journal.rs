@@ -9,8 +9,8 @@ use tokio::io::AsyncReadExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::escape::escape_controls;
 use crate::fleet::report::JOURNAL_BYTES_MAX;
+use crate::util::escape::escape_controls;
 
 /// The timeout for `journalctl --sync`. It is short, because the wait delays a rollback.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(1);

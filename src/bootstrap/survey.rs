@@ -14,7 +14,6 @@ use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use crate::backoff::Backoff;
 use crate::cluster::{Address, ClusterId, MemberSpec};
 use crate::config::{Listen, MemberConfig};
 use crate::host::{Failure, systemd};
@@ -22,6 +21,7 @@ use crate::membership::client::list_reasons;
 use crate::membership::probe::{PeerState, probe};
 use crate::membership::{PeerAccess, known_members};
 use crate::transport::ForeignMember;
+use crate::util::backoff::Backoff;
 use crate::wal::DataDir;
 
 /// The first and the longest pause between two rounds of probes.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::error::Cause;
 use super::sync::lock;
 use crate::cluster::Address;
-use crate::tick::next_tick;
+use crate::util::tick::next_tick;
 
 /// The interval of the checks.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);

@@ -8,9 +8,9 @@ use super::fault::is_proxy_outage;
 use super::response::Response;
 use super::sync::lock;
 use super::{Answer, Client};
-use crate::backoff::Backoff;
 use crate::cluster::Address;
 use crate::net::http::OWN_SERVER;
+use crate::util::backoff::Backoff;
 
 /// The time for which a patient client repeats a request.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -17,7 +17,7 @@ use crate::fleet::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to
 use crate::net::http::{Connection, root_cause};
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
-use crate::tick::next_tick;
+use crate::util::tick::next_tick;
 
 /// The size limit for a response of the daemon.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

@@ -394,7 +394,7 @@ fn to_exit_code(applied: Result<(), Error>) -> ExitCode {
 /// Returns whether the caller has set an address variable that a login has not inherited from `/etc/environment`.
 fn has_unstored_addresses(root: &Path) -> bool {
     let text = std::fs::read_to_string(root.join(ENVIRONMENT.trim_start_matches('/')));
-    let stored = crate::environment_file::parse(&text.unwrap_or_default());
+    let stored = crate::util::environment_file::parse(&text.unwrap_or_default());
 
     Kind::ALL.into_iter().any(|kind| {
         let given = std::env::var(kind.variable()).unwrap_or_default();

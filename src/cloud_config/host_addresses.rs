@@ -100,12 +100,12 @@ fn without_exported(text: &str) -> String {
 }
 
 fn parse_environment(text: &str) -> (Addresses, Vec<InvalidAddress>) {
-    let lines = crate::environment_file::pam_lines(text);
+    let lines = crate::util::environment_file::pam_lines(text);
     Addresses::from_variables(|name| {
         let value = lines
             .iter()
             .rev()
-            .find_map(|line| crate::environment_file::parse(line).remove(name));
+            .find_map(|line| crate::util::environment_file::parse(line).remove(name));
         value.map(Cow::Owned)
     })
 }

@@ -1,7 +1,7 @@
 //! Finds security settings after the first YAML document of a text, which is the only one that is applied.
 
 use crate::config::sources::protection;
-use crate::user_file::strip_comment;
+use crate::util::user_file::strip_comment;
 use crate::yaml::report::{Position, Report};
 
 /// Reports each such setting. It reads lines, since a stray `---` rarely leaves valid YAML below it.

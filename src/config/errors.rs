@@ -6,7 +6,7 @@ use super::origin::Source;
 use super::table::etcd2;
 use super::values::InvalidValue;
 use crate::cluster::secret::Secret;
-use crate::redact;
+use crate::util::redact;
 
 /// An invalid configuration. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

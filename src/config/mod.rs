@@ -24,7 +24,7 @@ mod tests;
 
 /// Suggestions for misspelled names.
 pub mod nearest {
-    pub use crate::nearest::nearest;
+    pub use crate::util::nearest::nearest;
 }
 
 pub(crate) use action::{Action, read_action, read_released_action};

@@ -47,7 +47,7 @@ impl Exit {
     /// Invalid arguments, or a local error.
     pub fn usage(message: impl Into<String>) -> Self {
         // It may quote an argument, such as a secret in place of its file.
-        Self::error(USAGE, crate::redact::message(&message.into()))
+        Self::error(USAGE, crate::util::redact::message(&message.into()))
     }
 
     /// No member could be reached.

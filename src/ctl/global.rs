@@ -370,7 +370,7 @@ pub(super) fn parse_seconds(text: &str) -> Result<f64, &'static str> {
         .strip_prefix('-')
         .map_or((1.0, text), |rest| (-1.0, rest));
     text.parse()
-        .or_else(|_| crate::duration::parse(length).map(|length| sign * length.as_secs_f64()))
+        .or_else(|_| crate::util::duration::parse(length).map(|length| sign * length.as_secs_f64()))
         .map_err(|_| "expected a number of seconds, or a duration such as 500ms or 1m30s")
 }
 

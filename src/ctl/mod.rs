@@ -457,7 +457,7 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     ) {
         return terminal::output::print(&text).map_or_else(Exit::from, |()| Exit::success());
     }
-    let text = crate::redact::message(&text);
+    let text = crate::util::redact::message(&text);
     let (name, inner) = command_path(words);
     if etcd::is_active(mode, name, inner) {
         if error.kind() == ErrorKind::MissingSubcommand {

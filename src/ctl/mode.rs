@@ -6,7 +6,7 @@ use std::path::Path;
 use super::Exit;
 use super::args::variable;
 use crate::agent::hook::DEFAULT_API;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The file of the setting. `client.conf` cannot have it: earlier releases refuse unknown keys.
 const FILE: &str = "/etc/etcd/default-api";

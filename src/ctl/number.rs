@@ -2,7 +2,7 @@
 
 use std::num::IntErrorKind;
 
-use crate::duration::{self, Unit};
+use crate::util::duration::{self, Unit};
 
 /// Parse an unsigned number: `0x3c` is hexadecimal, `074` octal, anything else decimal.
 ///

@@ -9,7 +9,7 @@ use crate::config::ConfigError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// An option is not valid: a restart fails again until the configuration is changed.
-    #[error("{}", crate::redact::message(.0))]
+    #[error("{}", crate::util::redact::message(.0))]
     Options(String),
     /// The data directory is damaged, of a newer version, belongs to another member, or is not a directory: a
     /// restart fails again and writes nothing.

@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::io::Write;
 
-pub(crate) use crate::escape::escape_controls;
+pub(crate) use crate::util::escape::escape_controls;
 
 /// Print a line.
 pub fn line(text: impl Display) {

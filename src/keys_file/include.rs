@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Component, Path};
 
 use crate::fleet::history::APPLY_BYTES_MAX;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The reason why a file is not included.
 #[derive(Debug, thiserror::Error)]

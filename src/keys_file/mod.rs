@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use crate::api::Api;
 use crate::fleet::history::WantedKeys;
-use crate::user_file::{self, MIB};
+use crate::util::user_file::{self, MIB};
 use crate::yaml::node::Located;
 use crate::yaml::report::Position;
 use crate::yaml::strict::check_json;

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::fleet::history::FILE_BYTES_MAX;
-use crate::user_file::{self, MIB};
+use crate::util::user_file::{self, MIB};
 
 /// Returns the name of the git repository and the file's path in it; outside one, the file's last two names.
 pub(super) fn name_owner(directory: &Path, path: &Path) -> String {

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use crate::user_file::{self, BOM};
+use crate::util::user_file::{self, BOM};
 
 /// The size limit of a file, in bytes; the bundle of all public CAs has about 200 KiB.
 pub(super) const SIZE_MAX: u64 = 4 * user_file::MIB;

@@ -22,7 +22,7 @@ use x509_parser::{parse_x509_certificate, parse_x509_crl};
 use super::{certificate, pem};
 use crate::config::TlsPolicy;
 use crate::host::log_limit::LogLimit;
-use crate::user_file;
+use crate::util::user_file;
 
 /// A verifier of chains, and the policy for the certificates that it accepts.
 #[derive(Debug)]

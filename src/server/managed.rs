@@ -22,7 +22,7 @@ use crate::service::Service;
 use crate::service::hosts::HostError;
 use crate::store::Store;
 use crate::store::codec::is_host_change;
-use crate::user_file;
+use crate::util::user_file;
 use crate::wal::{ENROLMENT_FILE, EntryKind};
 use crate::yaml::read::read;
 use crate::yaml::report::Report;

@@ -8,7 +8,6 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::backoff::Backoff;
 use crate::bootstrap::{can_authenticate, listen_time};
 use crate::cluster::{Address, Member, MemberSpec, peer_address};
 use crate::config::MemberConfig;
@@ -18,6 +17,7 @@ use crate::membership::PeerAccess;
 use crate::membership::probe::{DryRun, PeerState, dry_run_join, probe};
 use crate::transport::http::Failure::Unreachable;
 use crate::transport::{DialError, KnownMembers, Local, Purpose, dial, redial_interval};
+use crate::util::backoff::Backoff;
 use crate::wal::{DataDir, Founding};
 
 /// The time between two checks of a host that responds.

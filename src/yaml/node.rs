@@ -169,7 +169,7 @@ impl Node {
                 // A folded block has a space in place of each line break but the last.
                 None => &text[text.strip_suffix('\n')?.rfind(&format!(" {name}: "))? + 1..],
             };
-            let value = crate::user_file::strip_comment(line)
+            let value = crate::util::user_file::strip_comment(line)
                 .strip_prefix(name)?
                 .strip_prefix(": ")?;
             let value = value.trim().trim_matches(['"', '\'']);
@@ -331,7 +331,7 @@ pub(crate) fn key_without_space(text: &str) -> Option<&str> {
 
 /// The message about a missing space.
 pub(crate) fn missing_space(key: &str) -> String {
-    let key = crate::redact::value(key);
+    let key = crate::util::redact::value(key);
     format!("missing space after the colon of {key}; write {key}: VALUE")
 }
 

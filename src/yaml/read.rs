@@ -117,7 +117,7 @@ pub(super) fn read_within(
             line: at.line(),
             column: at.column(),
         });
-        let cause = crate::redact::message(&error.to_string());
+        let cause = crate::util::redact::message(&error.to_string());
         let position = if cause.contains("control characters") {
             find_control_character(text).or(position)
         } else {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde_json::{Value, json};
 
-use crate::redact;
+use crate::util::redact;
 
 /// Stand-in for the `$` of a variable that could not be substituted; findings show it as `$`. It is a private-use
 /// character, so documents do not contain it by chance.
@@ -221,7 +221,7 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl IntoIterator<Item = &'a str
     if word.len() > 64 {
         return String::new();
     }
-    match crate::nearest::nearest(word, known) {
+    match crate::util::nearest::nearest(word, known) {
         Some(one) => format!("; did you mean {one}?"),
         None => String::new(),
     }

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::user_file::strip_comment;
+use crate::util::user_file::strip_comment;
 
 /// The prefix of the announcer's environment variables.
 const PREFIX: &str = "ETCD_ANNOUNCE_";

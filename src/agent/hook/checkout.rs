@@ -16,7 +16,7 @@ use super::shutdown::Shutdown;
 use crate::api::Api;
 use crate::host::atomic_file::{self, Attributes};
 use crate::host::target::{Missing, open_target};
-use crate::user_file;
+use crate::util::user_file;
 
 /// The permissions of a file without `mode`, as on a new host.
 const DEFAULT_MODE: u32 = 0o644;

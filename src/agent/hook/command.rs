@@ -132,7 +132,7 @@ impl CommandSpec {
 
 /// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     /// The command exited with this code.
     Exited(i32),
     /// The command was killed by a signal that this process did not send.

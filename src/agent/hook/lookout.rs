@@ -14,8 +14,8 @@ use super::elsewhere::find_if_empty;
 use super::notify::{EXEC_WATCH, Notify};
 use super::status::HookStatus;
 use super::subject::Subject;
-use crate::backoff::Backoff;
 use crate::client::Client;
+use crate::util::backoff::Backoff;
 
 /// The first and the longest delay between two searches while a hook has no keys.
 const SEARCH_AFTER: Duration = Duration::from_secs(1);

@@ -63,8 +63,8 @@ pub(crate) use listing::list_changes;
 pub(crate) use open_files::raise_open_files;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
-pub(crate) use reconcile::quote::is_name;
-pub(crate) use reconcile::tree::is_within;
+pub(crate) use reconcile::keys::tree::is_within;
+pub(crate) use reconcile::template::quote::is_name;
 pub(crate) use reconcile::{
     ClaimError, KeyChange, OfflineHost, OnceError, Previewer, Review, Severity, StatePlan,
     check_templates, describe_error, guess_type_mistakes, read_state, render_offline,

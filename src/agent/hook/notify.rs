@@ -12,7 +12,7 @@ use sd_notify::NotifyState;
 use super::status::{self, EXTENSION, HookStatus, Statuses};
 use crate::client::report::Publisher;
 use crate::host::atomic_file;
-use crate::tick::aligned_interval;
+use crate::util::tick::aligned_interval;
 
 /// The delay before a change of a follower is reported. Further changes within it share the report.
 const FOLLOWER_DELAY: Duration = Duration::from_millis(20);

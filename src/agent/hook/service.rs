@@ -12,7 +12,7 @@ use super::PrintLine;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
-use super::reconcile::registration::{keep_leaving, leave_obsolete};
+use super::reconcile::storage::registration::{keep_leaving, leave_obsolete};
 use super::reconcile::to_progress;
 use super::schema::directory::HookDirectory;
 use super::schema::file::{Hook, KeySource};

@@ -12,7 +12,7 @@ use super::plan::{HookPlan, PlanError};
 use super::schema::directory::HookDirectory;
 use super::schema::file::Hook;
 use super::subject::Api;
-use crate::tick::aligned_interval;
+use crate::util::tick::aligned_interval;
 
 /// The interval at which hook files are polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

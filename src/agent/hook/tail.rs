@@ -19,7 +19,7 @@ const LINGER: Duration = Duration::from_millis(100);
 
 /// The end of stdout and stderr together. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OutputTail(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct OutputTail(Arc<Mutex<Vec<u8>>>);
 
 impl OutputTail {
     pub(super) fn push(&self, bytes: &[u8]) {

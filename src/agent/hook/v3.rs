@@ -10,7 +10,7 @@ use super::subject::{Subject, is_clean};
 use crate::client::Client;
 use crate::client::v3::{Error, Watch, WatchEvent, prefix_end};
 use crate::proto::{KeyValue, RangeRequest, WatchCreateRequest};
-use crate::user_file::excerpt;
+use crate::util::user_file::excerpt;
 
 /// The number of different warnings of one hook; further ones are dropped.
 const WARNINGS_MAX: usize = 100;

@@ -10,12 +10,12 @@ use tonic::Code;
 
 use super::tie::{Contender, Turn};
 use crate::agent::hook::Api;
-use crate::backoff::Backoff;
 use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use crate::client::v3::{self, is_etcd_3, prefix_end};
 use crate::client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key};
 use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
+use crate::util::backoff::Backoff;
 
 /// The backoff for polling the other keyspace. Only the head of a queue polls, and only while both keyspaces are in use.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));

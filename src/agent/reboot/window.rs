@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::civil::Time;
 use jiff::{ToSpan, Zoned};
 
-use crate::{duration, environment_file, user_file};
+use crate::util::{duration, environment_file, user_file};
 
 /// locksmith's environment variables for the reboot window, which `coreos.locksmith` sets.
 pub(crate) const START_VARIABLE: &str = "REBOOT_WINDOW_START";

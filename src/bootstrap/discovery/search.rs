@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::token::{Claim, STARTING_MAX, ServiceRetry, TokenDirectory, TokenError};
-use crate::backoff::Backoff;
 use crate::bootstrap::found::{InitialCluster, found_cluster};
 use crate::bootstrap::join::{JoinAttempt, join_or_stand_by, try_to_join};
 use crate::bootstrap::local::{Contacts, Started, get_or_create_id, keep_token};
@@ -20,6 +19,7 @@ use crate::host::Failure;
 use crate::membership::PeerAccess;
 use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
 use crate::store::HistoryLimits;
+use crate::util::backoff::Backoff;
 use crate::wal::{DataDir, Founding};
 
 /// The first pause between two attempts to join; each is twice as long as the last, up to `-retry-interval`.

@@ -11,13 +11,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::backoff::Backoff;
 use crate::client::error_code::{COMPARE_FAILED, NODE_EXISTS, NOT_FOUND};
 use crate::client::{Answer, ApiError, Body, Cause, Client, Error, Node, Request};
 use crate::cluster::{Address, MemberId, MemberSpec, peer_address};
 use crate::config::DiscoveryUrl;
 use crate::net::tls::Connector;
 use crate::net::{ConnectError, ProxyRule};
+use crate::util::backoff::Backoff;
 
 /// The time to live of a registration: a week, in seconds.
 pub(super) const TTL_SECONDS: u64 = 7 * 24 * 3600;

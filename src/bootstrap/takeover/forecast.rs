@@ -14,9 +14,9 @@ use crate::config::MemberConfig;
 use crate::host::memory_limit::largest_quota;
 use crate::host::process::disk_space;
 use crate::net::tls::Connector;
-use crate::plural::counted;
 use crate::store::{HistoryLimits, WallTime};
 use crate::upstream::etcd_data::{Content, Directory};
+use crate::util::plural::counted;
 use crate::wal::{DataDir, SEGMENT_BYTES};
 
 /// The disk space besides a snapshot of the keys: etcd's newest history, and the first segments of the log.

@@ -27,16 +27,16 @@ use super::join::{JoinAttempt, try_to_join};
 use super::local::{Contacts, LogCondition, Started, recover};
 use super::open_directory;
 use super::peer_url::has_listener;
-use crate::backoff::Backoff;
 use crate::cluster::{Address, MemberId, MemberSpec, Permit, RefusalKind};
 use crate::config::{EtcdFiles, MemberConfig};
 use crate::consensus::wall_clock;
 use crate::host::{Failure, systemd};
 use crate::membership::PeerAccess;
 use crate::membership::client::{JoinFailure, RetryPolicy, list_reasons};
-use crate::plural::counted;
 use crate::store::HistoryLimits;
 use crate::upstream::etcd_data::{self, Content, Directory, Member};
+use crate::util::backoff::Backoff;
+use crate::util::plural::counted;
 use crate::wal::{DataDir, Note};
 
 /// The delay between two rounds of questions to the other hosts. It starts again with each change of the status, since clients wait

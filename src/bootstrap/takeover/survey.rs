@@ -15,9 +15,9 @@ use crate::config::MemberConfig;
 use crate::membership::api::TAKEOVER_PATH;
 use crate::net::ConnectError;
 use crate::net::tls::Connector;
-use crate::plural::counted;
 use crate::transport::http;
 use crate::upstream::etcd_data::{Member, Summary};
+use crate::util::plural::counted;
 
 /// The responses of one round.
 #[derive(Default)]

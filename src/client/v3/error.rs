@@ -6,7 +6,7 @@ use tonic::Code;
 
 use crate::client::{self, Answer};
 use crate::cluster::Address;
-use crate::user_file::excerpt;
+use crate::util::user_file::excerpt;
 
 /// etcd's text for a revision that was compacted.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";

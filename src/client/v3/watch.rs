@@ -17,7 +17,6 @@ use super::call::Responder;
 use super::error::Error;
 use super::responses::Responses;
 use super::table::{Failed, lost, within};
-use crate::backoff::jitter;
 use crate::client::Client;
 use crate::client::error::Cause;
 use crate::client::liveness::{HEARTBEAT_TIMEOUT, Heartbeat, Verdict};
@@ -29,6 +28,7 @@ use crate::proto::{
     Event, RangeRequest, RequestUnion, ResponseHeader, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
+use crate::util::backoff::jitter;
 
 /// An item of a watch.
 #[derive(Clone, Debug, PartialEq)]

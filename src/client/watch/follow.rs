@@ -13,13 +13,13 @@ use super::split::{Split, trim};
 use super::status::{self, MemberStatus};
 use super::task::{Failover, RETRY_AFTER};
 use super::{Change, WatchEvent, WatchSubject};
-use crate::backoff::jitter;
 use crate::client::error::{Cause, Failure};
 use crate::client::liveness::{HEARTBEAT_TIMEOUT, Heartbeat};
 use crate::client::response::{BODY_BYTES_MAX, Response};
 use crate::client::{Answer, Client, Error, Request, error_code};
 use crate::cluster::Address;
 use crate::net::watch::{PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER};
+use crate::util::backoff::jitter;
 
 /// After a long poll without an event that ended earlier than this, the next one is delayed by [`RETRY_AFTER`].
 const POLL_SHORT: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::backoff::{Backoff, jitter};
 use crate::client::{Cause, Client, Error};
 use crate::cluster::Address;
+use crate::util::backoff::{Backoff, jitter};
 
 /// The delay after a round in which no member could be watched; it doubles with each.
 pub(in crate::client) const RETRY_AFTER: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use crate::cloud_config::paths::INCOMPLETE;
 use crate::cloud_config::plan::{Changes, Command, File, Notify, Step};
 use crate::host::stderr;
 use crate::host::target::{Missing, Target, open_target};
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 impl Host<'_> {
     /// Checks that a file can be written, unless it is the same already: then its directory may be read-only.

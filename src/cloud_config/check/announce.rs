@@ -145,8 +145,8 @@ pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &
         let path = written.rfind(|path| paths::clean(&path.value) == file.path);
         let position = path.map(|path| path.position).unwrap_or_default();
         let text = String::from_utf8_lossy(&file.content);
-        for warning in
-            crate::environment_file::lines(&text).filter_map(settings::warn_of_comment_in_line)
+        for warning in crate::util::environment_file::lines(&text)
+            .filter_map(settings::warn_of_comment_in_line)
         {
             report.warning(position, format!("{}: {warning}", file.path));
         }

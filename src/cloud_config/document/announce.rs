@@ -5,7 +5,7 @@ use crate::agent::hook::Api;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
 use crate::cloud_config::report::{Position, Report, quoted, suggestion};
 use crate::cloud_config::scalar::{parse_bool, parse_integer};
-use crate::duration::{self, Unit};
+use crate::util::duration::{self, Unit};
 
 use super::Variables;
 

@@ -4,7 +4,7 @@
 //! ignored), so each hook is first normalized to the nodes of its file.
 
 use crate::agent::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
-use crate::nearest::nearest;
+use crate::util::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};
 

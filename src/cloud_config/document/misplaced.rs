@@ -4,7 +4,7 @@ use super::Document;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Report, quoted};
 use crate::config::sources::protection::{self, is_security_key};
-use crate::nearest::nearest;
+use crate::util::nearest::nearest;
 
 /// Reports the security settings of `root` that `document`, which was read from it, does not have.
 pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {

@@ -9,7 +9,7 @@ use crate::config::sources::file::SYSTEM_PATH;
 use crate::config::sources::{credentials, protection};
 use crate::config::validate::proxy::parse_mode;
 use crate::config::{OWN_FOLDER, UNIT_DATA_DIR};
-use crate::nearest::nearest;
+use crate::util::nearest::nearest;
 
 /// Reports the files of etcd that would not be written, or not with their permissions. `is_applied` tells whether this program
 /// writes them.

@@ -9,7 +9,7 @@ use crate::cloud_config::scalar::{parse_bool, parse_float, parse_integer};
 use crate::config::etcd2;
 use crate::config::sources::protection::{self, is_security_key};
 use crate::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
-use crate::redact;
+use crate::util::redact;
 
 /// An environment variable of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -353,7 +353,7 @@ pub(super) fn value(
     let (value, expected) = match kind {
         Kind::Text | Kind::List => return Some(text),
         Kind::Bool => (to_bool(&text), "true or false"),
-        Kind::Seconds | Kind::Milliseconds if crate::duration::parse(&text).is_ok() => {
+        Kind::Seconds | Kind::Milliseconds if crate::util::duration::parse(&text).is_ok() => {
             return Some(text);
         }
         Kind::Integer | Kind::Milliseconds => (to_integer(&text, plain), "an integer"),

@@ -14,7 +14,7 @@ use crate::cluster::{Address, peer_address};
 use crate::config::validate::proxy::parse_mode;
 use crate::config::{has_snapshot, locate_data};
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// The options by which a host finds its cluster.
 const CLUSTER_OPTIONS: [&str; 4] = [
@@ -188,7 +188,11 @@ fn describe(member: &StoredMember) -> String {
         return format!("a cluster of {members} with users, roles or leases");
     }
 
-    let keys = counted(member.client_keys, "key or directory", "keys and directories");
+    let keys = counted(
+        member.client_keys,
+        "key or directory",
+        "keys and directories",
+    );
     format!("a cluster of {members} with {keys}")
 }
 

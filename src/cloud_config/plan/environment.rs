@@ -4,7 +4,7 @@ use crate::cloud_config::addresses::{Addresses, Kind};
 
 /// The text of the file with the known addresses set: existing lines are replaced, others appended.
 pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
-    let mut lines = crate::environment_file::pam_lines(text);
+    let mut lines = crate::util::environment_file::pam_lines(text);
     for kind in Kind::ALL {
         let Some(address) = addresses.get(kind) else {
             continue;

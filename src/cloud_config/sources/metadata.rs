@@ -167,7 +167,7 @@ pub(super) fn from_network_data(data: &Value) -> Addresses {
 /// Returns the addresses in a file of Afterburn, with lines such as `AFTERBURN_GCP_IP_LOCAL_0=10.128.0.2`.
 pub(crate) fn from_afterburn(text: &str) -> Addresses {
     let mut addresses = Addresses::default();
-    for (name, value) in crate::environment_file::assignments(text) {
+    for (name, value) in crate::util::environment_file::assignments(text) {
         let attribute = name.splitn(3, '_').nth(2).unwrap_or_default();
         let attribute = attribute.strip_suffix("_0").unwrap_or(attribute);
         for kind in Kind::ALL {

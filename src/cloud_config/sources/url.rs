@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::error::SourceError;
 use super::loaded::Loaded;
-use crate::backoff::Backoff;
 use crate::client::{self, Cause, Client, Request};
 use crate::cloud_config::form::DOCUMENT_BYTES_MAX;
 use crate::cluster::Address;
 use crate::host::stderr;
 use crate::net::ProxyRule;
+use crate::util::backoff::Backoff;
 
 /// Maximum number of attempts. With the delays this takes about a minute: enough for the network to come up,
 /// without blocking the boot for long.

@@ -2,7 +2,7 @@
 
 use crate::config::table::etcd3::{self, Etcd3Option};
 use crate::config::table::{OptionId, etcd2};
-use crate::nearest::nearest;
+use crate::util::nearest::nearest;
 
 /// The options of etcd that a source may set besides ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

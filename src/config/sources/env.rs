@@ -12,7 +12,7 @@ use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
 use crate::config::table::{DISCOVERY_OPTIONS, ETCD_OPTIONS, OptionSpec};
-use crate::nearest::nearest;
+use crate::util::nearest::nearest;
 
 /// An environment, by name.
 pub type Variables = BTreeMap<String, OsString>;

@@ -17,10 +17,10 @@ use crate::config::errors::{ConfigError, FileError};
 use crate::config::origin::Source;
 use crate::config::table::deprecated;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Kind, OptionId, OptionSpec, etcd3};
-use crate::duration;
-use crate::nearest::nearest;
-use crate::redact::{self, excerpt};
-use crate::user_file::{self, SIZE_MAX};
+use crate::util::duration;
+use crate::util::nearest::nearest;
+use crate::util::redact::{self, excerpt};
+use crate::util::user_file::{self, SIZE_MAX};
 
 /// The configuration file that is read by default, if it exists.
 pub const SYSTEM_PATH: &str = "/etc/etcd/etcd.conf";

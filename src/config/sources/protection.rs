@@ -9,9 +9,9 @@ use crate::config::errors::ConfigError;
 use crate::config::origin::Source;
 use crate::config::table::etcd3::{self, Etcd3Option, Outcome};
 use crate::config::values::parse_bool;
-use crate::nearest::nearest;
-use crate::redact::{self, excerpt};
-use crate::user_file::strip_comment;
+use crate::util::nearest::nearest;
+use crate::util::redact::{self, excerpt};
+use crate::util::user_file::strip_comment;
 
 const UNKNOWN: &str = "is an unknown security option, which is never ignored";
 

@@ -1,6 +1,6 @@
 //! Lines of the form `NAME=value`. A line that a shell would read differently is an error.
 
-use crate::user_file::{BOM, strip_comment};
+use crate::util::user_file::{BOM, strip_comment};
 
 /// Joins continued assignments and drops `;` comments, as systemd does. The other lines keep their numbers.
 pub(super) fn join_lines(text: &str) -> String {

@@ -11,7 +11,7 @@ use crate::config::table::OptionId;
 use crate::config::table::etcd3::{self, Etcd3Option, Outcome};
 use crate::config::values::InvalidValue;
 use crate::config::values::initial_cluster::split_members;
-use crate::redact::excerpt;
+use crate::util::redact::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::read::read_first;
 use crate::yaml::report::escape_controls;

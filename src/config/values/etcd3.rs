@@ -98,7 +98,7 @@ pub(crate) enum AutoCompaction {
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, InvalidValue> {
     let nanoseconds = parse_count(text).map(Duration::from_nanos);
     nanoseconds
-        .or_else(|_| crate::duration::parse(text))
+        .or_else(|_| crate::util::duration::parse(text))
         .map_or_else(
             |_| invalid("is not a duration", "one such as 30s, 5m or 1h30m"),
             |duration| Ok(duration.min(DURATION_MAX)),

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::cluster::{Address, InvalidAddress};
-use crate::duration::{self, Unit};
-use crate::redact::excerpt;
-use crate::user_file;
+use crate::util::duration::{self, Unit};
+use crate::util::redact::excerpt;
+use crate::util::user_file;
 
 /// Maximum length of a name, in bytes: with `.etcd` appended it is still a valid file name.
 pub(crate) const NAME_MAX: usize = 250;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::{InvalidValue, TlsFiles, invalid, split_list};
-use crate::redact::excerpt;
+use crate::util::redact::excerpt;
 
 /// The rules of a port's TLS besides its [`TlsFiles`]. The default restricts nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

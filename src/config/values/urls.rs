@@ -4,7 +4,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 
 use super::{InvalidValue, invalid, split_list};
 use crate::cluster::Address;
-use crate::redact::excerpt;
+use crate::util::redact::excerpt;
 
 const EXPECTED: &str = "URLs such as http://10.0.0.1:2379,https://127.0.0.1:2379";
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::apply::Applier;
-use crate::backoff::Backoff;
 use crate::consensus::settings::Settings;
 use crate::store::Store;
+use crate::util::backoff::Backoff;
 use crate::wal::SnapshotMeta;
 
 /// Number of bytes of entries that make a snapshot due, however few the entries are: until it is taken the

@@ -11,8 +11,8 @@ use crate::ctl::notation::quote;
 use crate::ctl::terminal::table;
 use crate::ctl::{Exit, Output};
 use crate::host::stderr;
-use crate::plural::counted;
 use crate::upstream::etcd3::{self, Origin};
+use crate::util::plural::counted;
 
 /// The number of keys that a warning names.
 const KEYS_SHOWN: usize = 10;

@@ -24,9 +24,9 @@ use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::atomic_file::{AtomicFile, PRIVATE};
 use crate::host::stderr;
-use crate::plural::counted;
 use crate::proto::{AuthRoleListRequest, AuthUserListRequest};
 use crate::upstream::data_dir::find_v3_keys;
+use crate::util::plural::counted;
 
 /// The timeout for reading the whole tree, unless `--timeout` is given.
 const TIMEOUT: Duration = Duration::from_secs(600);

@@ -22,7 +22,7 @@ use crate::ctl::session::Session;
 use crate::ctl::terminal::progress::Progress;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The size limit of the file, which is held in memory.
 const FILE_BYTES_MAX: u64 = 4 << 30;

@@ -10,7 +10,7 @@ use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::WantedKeys;
 use crate::host::stderr;
 use crate::keys_file::{format_keys_file, list_parents};
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// The keys of one keyspace that a keys file owns.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::backoff::Backoff;
+use crate::util::backoff::Backoff;
 
 /// The number of attempts for a write that fails for a temporary reason.
 const ATTEMPTS_MAX: u32 = 6;

@@ -22,7 +22,7 @@ use crate::ctl::terminal::table;
 use crate::ctl::{Exit, GlobalOptions, Output, args, session};
 use crate::host::atomic_file::{self, AtomicFile, PRIVATE};
 use crate::host::{stderr, systemd};
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// The name of a backup in a directory, as a format for the time in UTC.
 const NAME: &str = "etcd-%Y%m%dT%H%M%SZ.snap";

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::outcome::Outcome;
 use super::{Limit, Plan};
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// The percentiles that are shown.
 const PERCENTILES: [(&str, f64); 4] =

@@ -19,7 +19,7 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
 use crate::host::stderr;
 use crate::keys_file::KeysFile;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 #[derive(Args)]
 pub(super) struct KeysFileFlags {

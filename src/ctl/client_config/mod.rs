@@ -24,7 +24,7 @@ use crate::cluster::{Address, InvalidAddress};
 use crate::config::TlsFiles;
 use crate::host::stderr;
 use crate::net::tls::Connector;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The port of a member URL without one.
 pub const PORT: u16 = 4001;

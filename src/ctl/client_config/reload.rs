@@ -5,7 +5,7 @@ use std::path::Path;
 use super::{ClientConfig, FILE};
 use crate::client::Credentials;
 use crate::ctl::Exit;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The files that credentials come from, as they were last read.
 #[derive(Clone)]

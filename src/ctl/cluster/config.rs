@@ -85,7 +85,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
         let mut written = matches.get_raw("value").into_iter().flatten();
         if setting == Some("activeSize")
-            && written.any(|text| crate::duration::has_unit(&text.to_string_lossy()))
+            && written.any(|text| crate::util::duration::has_unit(&text.to_string_lossy()))
         {
             return Err(Exit::usage(
                 "activeSize: expected a number of members, without a unit",

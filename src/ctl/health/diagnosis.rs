@@ -9,7 +9,7 @@ use super::survey::{Answered, Report, Route};
 use crate::cluster::ClusterVersion;
 use crate::ctl::terminal::table::format_bytes;
 use crate::host::memory_limit::largest_quota;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// A member that answered: its name, and its answer.
 type Member<'a> = (&'a str, &'a Report);

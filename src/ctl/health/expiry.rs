@@ -11,7 +11,7 @@ use crate::client::Request;
 use crate::ctl::session::Session;
 use crate::net::Expiry;
 use crate::net::explain::Expired;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// The name of the check.
 pub(super) const CHECK: &str = "certificates";

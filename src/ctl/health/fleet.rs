@@ -10,7 +10,7 @@ use crate::ctl::session::Session;
 use crate::fleet::report::view::{Check, Host, Presence, Problem, Role, View};
 use crate::fleet::report::{self, Report};
 use crate::fleet::rollout::advice::format_host_command;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 const CHECK: &str = "hosts";
 

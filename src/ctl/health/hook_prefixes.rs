@@ -4,7 +4,7 @@ use super::finding::{Finding, Level, finding};
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::fleet::hook_keys::{HookGroup, SOURCE_NAME};
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// Names the prefixes of hooks that the wrong callers may write. A fleet without `hooks-from` gives no finding.
 pub(super) async fn diagnose(session: &Session) -> Vec<Finding> {

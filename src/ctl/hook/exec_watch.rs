@@ -10,7 +10,7 @@ use super::hook_service::{ConnectRetry, print_line, serve, to_exit};
 use super::{api_option, read_api};
 use crate::agent::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_watch};
 use crate::ctl::{Exit, GlobalOptions, args, global, number};
-use crate::duration::Unit;
+use crate::util::duration::Unit;
 
 /// The flags that 0.4 did not have.
 const NEWER: [&str; 10] = [

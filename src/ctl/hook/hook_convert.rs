@@ -10,7 +10,7 @@ use crate::agent::hook::confd::Resource;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
 use crate::host::stderr;
-use crate::user_file;
+use crate::util::user_file;
 
 /// Returns the definition of `etcdctl hook convert`.
 pub(crate) fn command() -> Command {

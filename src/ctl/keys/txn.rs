@@ -9,7 +9,7 @@ use serde::Deserialize;
 use crate::client::{Answer, Body, Event, Request};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, Output, session};
-use crate::user_file;
+use crate::util::user_file;
 
 /// The size limit of a transaction, in bytes; no member accepts a larger request.
 const SIZE_MAX: u64 = 64 * user_file::MIB;

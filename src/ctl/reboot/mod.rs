@@ -20,7 +20,7 @@ use crate::agent::reboot::window::{
 use crate::agent::reboot::{RebootError, finish, read_machine_id, reboot};
 use crate::fleet::rollout::semaphore::DIRECTORY;
 use crate::host::stderr;
-use crate::user_file;
+use crate::util::user_file;
 
 /// Returns the command line.
 pub(super) fn command() -> Command {

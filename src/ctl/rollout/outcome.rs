@@ -18,7 +18,7 @@ use crate::ctl::{Exit, Output};
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{HookStage, ListedHost, ListedRollout, Overview, Phase};
 use crate::host::stderr;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 const UNCONFIRMED: &str = "has not confirmed its files";
 

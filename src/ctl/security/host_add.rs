@@ -21,7 +21,7 @@ use crate::host::atomic_file::{self, PRIVATE};
 use crate::host::stderr;
 use crate::membership::enrolment::{HostList, Issued, ListedHost, NewClient};
 use crate::net::managed::{HostKey, read_public_key};
-use crate::user_file;
+use crate::util::user_file;
 
 const CLIENT_ERRORS: Range<u16> = 400..500;
 

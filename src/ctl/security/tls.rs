@@ -11,9 +11,9 @@ use serde_json::json;
 use super::browser;
 use super::certificates::{self, Authority, Error, Outcome, Subject};
 use crate::ctl::{Exit, GlobalOptions, Output, number};
-use crate::duration::Unit;
 use crate::host::stderr;
 use crate::net::tls::{Connector, Trust};
+use crate::util::duration::Unit;
 
 const EXAMPLE: &str = "\
 Example: etcdctl tls init ./tls --hosts n1=10.0.0.1,n2=10.0.0.2,n3=10.0.0.3

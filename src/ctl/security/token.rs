@@ -17,7 +17,7 @@ use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
 use crate::membership::secrets::{self, SecretsError};
 use crate::net::managed::Ca;
-use crate::user_file;
+use crate::util::user_file;
 
 const EXAMPLE: &str = "\
 Example: etcdctl token new --secret-file fleet.secret --role worker

@@ -6,7 +6,7 @@ use similar::TextDiff;
 
 use super::output::escape_bytes;
 use crate::fleet::report::is_control;
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 /// The time after which a longer diff is good enough: finding the shortest one takes quadratic time.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, 
 
 use crate::ctl::{Exit, args};
 use crate::host::stderr;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The size limit of a password file, in bytes.
 const SIZE_MAX: u64 = 16 << 10;

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, StepOutput, clean, format_time};
 use crate::api::Api;
-use crate::escape::escape_controls;
 use crate::fleet::rollout::OUTPUT_BYTES_MAX;
+use crate::util::escape::escape_controls;
 
 /// The largest length of the journal lines of one failure.
 pub(crate) const JOURNAL_BYTES_MAX: usize = 4096;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{ListedHost, ListedRollout, Overview, Phase};
-use crate::plural::counted;
+use crate::util::plural::counted;
 
 const DAY: i64 = 24 * 3600;
 

@@ -123,7 +123,7 @@ pub fn list_changed_variables() -> Vec<String> {
     for path in &expected.files {
         // Files that this process cannot read decide nothing.
         match fs::read_to_string(root.join(path.trim_start_matches('/'))) {
-            Ok(text) => values.extend(crate::environment_file::parse(&text)),
+            Ok(text) => values.extend(crate::util::environment_file::parse(&text)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
             Err(_) => return Vec::new(),
         }
@@ -265,7 +265,7 @@ fn exclude_files(root: &Path, expected: &mut Environment) {
         let path = root.join(path.trim_start_matches('/'));
         match fs::read_to_string(&path) {
             Ok(text) => {
-                let names = crate::environment_file::parse(&text).into_keys();
+                let names = crate::util::environment_file::parse(&text).into_keys();
                 expected.undecided.extend(names);
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::sandbox::explain_hidden;
 use crate::config::sources::protection::find_variable;
-use crate::nearest::nearest;
+use crate::util::nearest::nearest;
 
 /// The environment of a service, as far as its files decide it.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -80,7 +80,7 @@ impl UnitFiles {
         }
         for path in &unit.files {
             match fs::read_to_string(path) {
-                Ok(text) => variables.extend(crate::environment_file::parse(&text)),
+                Ok(text) => variables.extend(crate::util::environment_file::parse(&text)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(_) => return None,
             }

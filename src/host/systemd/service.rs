@@ -30,7 +30,7 @@ impl ServiceOptions {
 
         for path in unit.files {
             let text = fs::read_to_string(root.join(path.trim_start_matches('/')));
-            for (name, value) in crate::environment_file::parse(&text.unwrap_or_default()) {
+            for (name, value) in crate::util::environment_file::parse(&text.unwrap_or_default()) {
                 files.insert(name.clone(), path.clone());
                 values.insert(name, value);
             }
@@ -88,7 +88,9 @@ fn service_environment() -> Option<(Variables, String)> {
         .is_err_and(is_closed);
     for path in &unit.files {
         match fs::read_to_string(path) {
-            Ok(text) => unit.variables.extend(crate::environment_file::parse(&text)),
+            Ok(text) => unit
+                .variables
+                .extend(crate::util::environment_file::parse(&text)),
             Err(error) => is_partial |= is_closed(&error),
         }
     }

@@ -17,12 +17,12 @@ use tokio::time::{sleep, timeout};
 use super::channels::Channel;
 use super::connection::{Connection, Exclusive, Transport};
 use super::messages::{SendError, make_get, read_short};
-use crate::backoff::{Backoff, jitter};
 use crate::cluster::Address;
 use crate::membership::enrolment::Verdict;
 use crate::net::pool::Pool;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule, http, open_duplex};
+use crate::util::backoff::{Backoff, jitter};
 
 /// The number of idle connections of HTTP/1 that are kept; further ones are closed.
 const IDLE_MAX: usize = 64;

@@ -23,7 +23,7 @@ use crate::net::watch::{
     PEEK_PARAMETER, PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER, is_own_client,
 };
 use crate::service::{Watch, WatchRequest, WatchStart};
-use crate::tick::next_tick;
+use crate::util::tick::next_tick;
 
 /// The interval at which an idle stream checks whether a hint is due.
 const HINT_INTERVAL: Duration = Duration::from_secs(2);

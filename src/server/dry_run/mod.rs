@@ -22,7 +22,7 @@ use crate::host::owner::switch_to_owner;
 use crate::host::{Failure, exit, memory_limit, stderr};
 use crate::net::roles;
 use crate::net::tls::Connector;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The exit status if nothing could be checked.
 const NOT_CHECKED: u8 = 2;

@@ -16,7 +16,6 @@ use tracing::{info, warn};
 
 use super::tracker::list_registered;
 use crate::access::hosts::check_name;
-use crate::backoff::jitter;
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::Address;
 use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
@@ -33,6 +32,7 @@ use crate::net::{ConnectError, ConnectOptions, ProxyRule};
 use crate::server::managed::read_token;
 use crate::transport::http::{ANSWER_BYTES_MAX, CONNECT_TIMEOUT};
 use crate::transport::timeouts::scaled;
+use crate::util::backoff::jitter;
 use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 
 /// The time between two check-ins: a quarter of the silence after which another host may take the name.

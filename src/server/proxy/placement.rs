@@ -4,10 +4,10 @@
 use std::time::{Duration, Instant};
 
 use super::poll::Polled;
-use crate::backoff::{Backoff, jitter};
 use crate::cluster::Address;
 use crate::fleet::report::digest;
 use crate::http::proxy::Route;
+use crate::util::backoff::{Backoff, jitter};
 
 /// The time away from home before each attempt to return.
 const RETURN_DELAY: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(60));

@@ -12,7 +12,6 @@ use tracing::{info, warn};
 use super::placement::Placement;
 use super::poll::{Polled, Poller, parse_urls};
 use super::search::{NoRoute, Search};
-use crate::backoff::jitter;
 use crate::bootstrap::TokenDirectory;
 use crate::cluster::{Address, ClusterId, Member, MemberSpec};
 use crate::config::MemberConfig;
@@ -21,6 +20,7 @@ use crate::http::proxy::{Departure, Route, Upstream};
 use crate::net::liveness::Freshness;
 use crate::net::tls::Connector;
 use crate::server::reporting::WorkerReports;
+use crate::util::backoff::jitter;
 use crate::wal::{DataDir, Note};
 
 /// The longest time between two polls of a healthy member, which is also the longest wait for its response.

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use super::queue::Queue;
-use crate::backoff::Backoff;
 use crate::cluster::{Address, MemberId};
 use crate::consensus::message::Body;
 use crate::host::log_limit::RepeatFilter;
@@ -22,6 +21,7 @@ use crate::transport::wire::frame::{self, FrameError, TooLarge};
 use crate::transport::wire::kind::Kind;
 use crate::transport::wire::stream::{BATCH_BYTES_MAX, Ended, FrameStream};
 use crate::transport::{Inbox, Local, Purpose, Report, Stats, stats};
+use crate::util::backoff::Backoff;
 
 /// The pause after a connection is lost; doubled after each further failure. It is short compared with the
 /// heartbeat interval, so that a restarted peer misses few heartbeats.

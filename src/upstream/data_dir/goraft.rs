@@ -13,9 +13,9 @@ use prost::Message;
 use serde::Deserialize;
 
 use super::Found;
-use crate::plural::counted;
 use crate::upstream::etcd_data::files::{list_files, read_file};
 use crate::upstream::etcd_data::tree::{Change, Condition, Tree, Write, expiry};
+use crate::util::plural::counted;
 
 /// The length of the line before an entry.
 const HEAD_BYTES: usize = 9;

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use super::Found;
-use crate::plural::counted;
 use crate::upstream::etcd_data::files::{list_files, open_log, read_newest_snapshot, unreadable};
 use crate::upstream::etcd_data::{Admissions, CLIENT_KEYS, describe_clash, is_v3_request};
 use crate::upstream::etcd3::log::Position;
+use crate::util::plural::counted;
 
 /// Read the directory with the folders `wal` and `snap`.
 ///

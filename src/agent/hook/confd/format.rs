@@ -5,7 +5,7 @@ use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
 
 use super::value::{Pair, as_float, entries, integer, is_nil, mismatch, text};
-use crate::agent::hook::reconcile::text::{check_size, invalid};
+use crate::agent::hook::reconcile::template::text::{check_size, invalid};
 
 /// Prints a value as `%v` does.
 pub(super) fn show(value: &Value) -> Result<String, Error> {

@@ -7,7 +7,9 @@ use minijinja::{Error, ErrorKind};
 
 use super::format::{print, printf, show};
 use super::value::{entries, from_json, integer, is_nil, list, mismatch, text};
-use crate::agent::hook::reconcile::text::{check_size, find_control, invalid, is_printable};
+use crate::agent::hook::reconcile::template::text::{
+    check_size, find_control, invalid, is_printable,
+};
 use crate::yaml::scalar::decode_base64;
 
 /// The longest result of `seq`.

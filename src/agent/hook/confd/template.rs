@@ -7,7 +7,7 @@ use super::function::{self, Code, Kind};
 use super::scan::{Piece, scan};
 use super::writer::{Writer, quote};
 use super::{REMARKS_MAX, Remark};
-use crate::user_file::excerpt;
+use crate::util::user_file::excerpt;
 
 /// Names that mean something in a template.
 #[rustfmt::skip]

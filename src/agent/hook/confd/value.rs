@@ -5,8 +5,8 @@ use std::sync::Arc;
 use minijinja::value::{Enumerator, Object, Value, ValueKind};
 use minijinja::{Error, ErrorKind};
 
-use crate::agent::hook::reconcile::text::invalid;
-use crate::agent::hook::reconcile::trace;
+use crate::agent::hook::reconcile::template::text::invalid;
+use crate::agent::hook::reconcile::template::trace;
 
 /// A key with its value.
 #[derive(Debug)]

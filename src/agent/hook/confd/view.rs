@@ -10,11 +10,11 @@ use minijinja::{Environment, Error, State};
 
 use super::library;
 use super::value::{Pair, text};
-use crate::agent::hook::reconcile::pattern::Pattern;
-use crate::agent::hook::reconcile::readers::{charge_scan, glob};
-use crate::agent::hook::reconcile::text::invalid;
-use crate::agent::hook::reconcile::trace;
-use crate::agent::hook::reconcile::tree::{Tree, TreeNode, clean, is_within};
+use crate::agent::hook::reconcile::keys::pattern::Pattern;
+use crate::agent::hook::reconcile::keys::tree::{Tree, TreeNode, clean, is_within};
+use crate::agent::hook::reconcile::template::readers::{charge_scan, glob};
+use crate::agent::hook::reconcile::template::text::invalid;
+use crate::agent::hook::reconcile::template::trace;
 
 #[derive(Debug)]
 struct View {

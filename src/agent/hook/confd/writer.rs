@@ -1,6 +1,6 @@
 //! The text of a converted template.
 
-use crate::agent::hook::reconcile::text::find_control;
+use crate::agent::hook::reconcile::template::text::find_control;
 
 /// Writes texts and tags.
 ///

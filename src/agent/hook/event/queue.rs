@@ -8,8 +8,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::backoff::Backoff;
 use crate::client::watch::Change;
+use crate::util::backoff::Backoff;
 
 /// The number of changes that may wait or run; then no more are taken until one is settled.
 pub(crate) const CHANGES_MAX: usize = 1024;

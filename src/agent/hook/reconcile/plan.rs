@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::digest::digest;
-use super::engine::{OrderVerdicts, Variables};
-use super::host::HostVariable;
 use super::output::{self, Signature, WriteError};
 use super::schedule::Wait;
+use super::template::engine::{OrderVerdicts, Variables};
+use super::template::host::HostVariable;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::hold::ACCEPT;
 use crate::agent::hook::schema::directory::HookDirectory;
@@ -68,7 +68,7 @@ pub(crate) struct StatePlan {
 
 /// One file that is rendered.
 #[derive(Clone, Debug)]
-pub(super) struct FilePlan {
+pub(crate) struct FilePlan {
     pub(super) text: TemplateText,
     pub(super) dest: PathBuf,
     pub(super) mode: Option<u32>,

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::backoff::Backoff;
+use crate::util::backoff::Backoff;
 
 /// The delay before the first retry; it doubles with each.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
+use super::keys::state::read_part;
+use super::keys::tree::{Tree, clean};
 use super::plan::StatePlan;
-use super::record::RenderRecord;
-use super::state::read_part;
-use super::tree::{Tree, clean};
+use super::storage::record::RenderRecord;
 use crate::agent::hook::coverage::Coverage;
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::template::Template;

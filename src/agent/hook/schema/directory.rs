@@ -16,7 +16,7 @@ use nix::unistd::geteuid;
 use super::file::{self, Hook, Problem};
 use crate::agent::hook::PrintLine;
 use crate::fleet::hook_keys::SOURCE_NAME;
-use crate::user_file;
+use crate::util::user_file;
 
 /// The extension of a hook's file.
 const EXTENSION: &str = ".yaml";

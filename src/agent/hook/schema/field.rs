@@ -6,9 +6,9 @@ use serde_yaml::Number;
 
 use super::keys::{AT_ONCE, WAIT_KEYS};
 use crate::agent::hook::reconcile::Wait;
-use crate::agent::hook::reconcile::tree::{clean, is_within};
+use crate::agent::hook::reconcile::keys::tree::{clean, is_within};
 use crate::agent::hook::subject::Api;
-use crate::redact::excerpt;
+use crate::util::redact::excerpt;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::report::quoted;
 
@@ -118,7 +118,7 @@ fn as_word(node: &Node) -> Option<String> {
 fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
     let length = match as_number(node) {
         Some(number) => Duration::try_from_secs_f64(number.as_f64()? / per_second).ok(),
-        None => crate::duration::parse(as_str(node)?).ok(),
+        None => crate::util::duration::parse(as_str(node)?).ok(),
     };
     length.filter(|length| *length <= LIMIT_MAX)
 }
@@ -226,7 +226,7 @@ pub(super) fn environment(node: &Node) -> Result<Vec<(String, String)>, Expected
             return Err(Expected::inside(name, key, what, name));
         }
 
-        let is_secret = crate::redact::is_secret_name(name);
+        let is_secret = crate::util::redact::is_secret_name(name);
         let found = if is_secret {
             String::from("another type")
         } else {

@@ -14,7 +14,7 @@ use super::turn::{self, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::config::nearest::nearest;
-use crate::user_file::BOM;
+use crate::util::user_file::BOM;
 use crate::yaml::node::{Node, Value};
 use crate::yaml::read::{Unreadable, read_first};
 use crate::yaml::strict::explain;

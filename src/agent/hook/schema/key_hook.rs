@@ -1,7 +1,7 @@
 //! A hook whose definition is stored as the value of a key. This module does no I/O.
 
 use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
-use crate::agent::hook::reconcile::quote::is_name;
+use crate::agent::hook::reconcile::template::quote::is_name;
 use crate::api::Api;
 use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use crate::yaml::node::Node;

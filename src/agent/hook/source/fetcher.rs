@@ -8,9 +8,9 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 
 use crate::agent::hook::reconcile::PrefixWatch;
-use crate::backoff::Backoff;
 use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
+use crate::util::backoff::Backoff;
 
 /// The delays after errors. No event tells of a granted permission or of a raised cluster version.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));

@@ -18,7 +18,7 @@ use crate::fleet::report::{
     FollowerFacts, NOT_RUNNING, Notices, StepFailure, UP_TO_DATE, is_control,
 };
 use crate::fleet::rollout::progress::HookProgress;
-use crate::plural::counted;
+use crate::util::plural::counted;
 use serde::{Deserialize, Serialize};
 
 /// The extension of a status file.

@@ -14,7 +14,7 @@ use crate::config::values::urls::{
     choose_advertised, is_same_place, parse_listen_urls, parse_peer_url, parse_urls,
 };
 use crate::config::values::{InvalidValue, expand_name, has_specifier, invalid};
-use crate::redact::excerpt;
+use crate::util::redact::excerpt;
 
 /// The ports that URL options configure.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 
 use crate::config::sources::protection;
 use crate::config::values::{InvalidValue, invalid, parse_bool};
-use crate::redact::excerpt;
+use crate::util::redact::excerpt;
 
 /// The gates that tune etcd's storage, or ask for what members always do.
 const NEEDLESS: [&str; 8] = [

@@ -9,9 +9,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::dump::{Dump, FORMAT, Saved, is_of_cluster};
-use crate::plural::counted;
 use crate::upstream::data_dir;
 use crate::upstream::etcd_data::tree::{self, Tree};
+use crate::util::plural::counted;
 
 /// Read a data directory as it is at `now`. Returns its keys, and what could not be read.
 ///

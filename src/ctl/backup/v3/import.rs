@@ -20,8 +20,8 @@ use crate::ctl::notation::{ZERO, format_lease, quote};
 use crate::ctl::session::is_etcd_3;
 use crate::ctl::terminal::progress::Progress;
 use crate::host::stderr;
-use crate::plural::counted;
 use crate::proto::{LeaseGrantRequest, LeaseRevokeRequest, RangeRequest};
+use crate::util::plural::counted;
 
 /// The limits of one transaction: etcd's default number of operations, and a size well below its 1.5 MiB.
 const BATCH_KEYS_MAX: usize = 128;

@@ -3,7 +3,7 @@
 use super::failures::{FailureReport, record_failure};
 use super::observations::Evidence;
 use super::queue::{Answer, admit};
-use super::redundancy::{note_peers};
+use super::redundancy::note_peers;
 use super::rules::Rule;
 use crate::fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,

@@ -10,9 +10,9 @@ use crate::agent::hook::notify::{EXEC_WATCH, Notify};
 use crate::agent::hook::plan::Plan;
 use crate::agent::hook::read_error::ReadError;
 use crate::agent::hook::subject::Api;
-use crate::backoff::{Backoff, jitter};
 use crate::client::Client;
-use crate::plural::counted;
+use crate::util::backoff::{Backoff, jitter};
+use crate::util::plural::counted;
 
 impl Run {
     /// Determines the index to watch from, and the changes to run for first.

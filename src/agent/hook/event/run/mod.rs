@@ -28,9 +28,9 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::hook::v3::{Warnings, has_nul};
 use crate::agent::hook::watch::{Update, Watch};
 use crate::agent::hook::{PrintLine, sleep_until};
-use crate::backoff::jitter;
 use crate::client::Client;
 use crate::cluster::Address;
+use crate::util::backoff::jitter;
 
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use tempfile::TempPath;
 
 use super::digest::digest;
 use super::link::{self, NEW_FILE_MODE};
-use super::text::TEXT_BYTES_MAX;
+use super::template::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{
     self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
 };
@@ -30,7 +30,7 @@ pub(super) const KEPT: &str = ".etcd-kept-";
 
 /// A file as it should be.
 #[derive(Clone, Debug)]
-pub(super) struct Rendered {
+pub(crate) struct Rendered {
     pub(super) dest: PathBuf,
     pub(super) content: String,
     pub(super) mode: Option<u32>,
@@ -49,7 +49,7 @@ pub(super) enum Difference {
 /// A failed write of a file, or a failed read that the write needs.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {verb} {path}: {error}")]
-pub(super) struct WriteError {
+pub(crate) struct WriteError {
     verb: &'static str,
     path: PathBuf,
     error: io::Error,
@@ -80,7 +80,7 @@ impl WriteError {
 
 /// A new file beside the one it will replace. It is removed if it does not replace it.
 #[derive(Debug)]
-pub(super) struct NewFile {
+pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
     /// A path through the descriptor of `old`, so it must be dropped first.
     temporary: TempPath,

@@ -1,0 +1,145 @@
+//! Renders the templates of a hook from keys in memory. It needs no server, no state, and none of the hook's users.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
+use crate::agent::hook::reconcile::rendering::render::{PrepareError, Templates, compile};
+use crate::agent::hook::reconcile::template::host::HostFacts;
+use crate::agent::hook::reconcile::template::sandbox::{self, Task};
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::agent::hook::v3::Warnings;
+use crate::client::Node;
+use crate::util::user_file;
+
+/// The host for which templates are rendered.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OfflineHost {
+    pub(crate) name: Option<String>,
+    pub(crate) address: Option<String>,
+}
+
+/// The result of rendering one hook.
+#[derive(Debug)]
+pub(crate) struct OfflineRendering {
+    /// The text of each template, in the order of the hook file.
+    pub(crate) texts: Result<Vec<String>, PrepareError>,
+    /// The warnings about the keys and the templates.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Renders a hook as its service would if the store had only `keys`, of which a later one overrides an earlier one.
+///
+/// A relative `source` is below `directory`. `env()` sees only the `environment` of the hook file.
+pub(crate) fn render_offline(
+    name: &str,
+    hook: &Hook,
+    directory: &Path,
+    keys: &[(&[u8], &[u8])],
+    host: &OfflineHost,
+) -> OfflineRendering {
+    let keys: Vec<(&str, &[u8])> = keys
+        .iter()
+        .filter_map(|&(key, value)| Some((str::from_utf8(key).ok()?, value)))
+        .collect();
+    let mut key_warnings = Warnings::default();
+    let subjects = hook.subject().with_keys(&hook.more_keys);
+    let parts = subjects.iter().map(|subject| match subject.api {
+        Api::V2 => list_v2(subject, &keys),
+        Api::V3 => list_v3(subject, &keys, &mut key_warnings),
+    });
+    let tree = Arc::new(Tree::join(parts.collect()));
+
+    let templates = Templates {
+        hook_name: name,
+        hook,
+        directory,
+        environment: &hook.environment.iter().cloned().collect(),
+        read_file: read_from_checkout,
+    };
+    let host = HostFacts {
+        name: host.name.clone(),
+        address: host.address.clone(),
+        failure: String::from(
+            "the host is not known; pass --host NAME, and --address IP for host.address",
+        ),
+    };
+
+    let mut warnings = key_warnings.all().to_vec();
+    let texts = templates.to_job(&tree, host).and_then(|job| {
+        let rendering = sandbox::run_blocking(&job, &tree)?;
+        warnings.extend(rendering.warnings);
+
+        // A check also finds an unknown filter in a branch that these keys do not take.
+        let mut found =
+            compile(Task::Check, job.templates).unwrap_or_else(|error| vec![error.to_string()]);
+        found.retain(|warning| !warnings.contains(warning));
+        warnings.extend(found);
+        Ok(rendering.texts)
+    });
+
+    if let Err(error) = &texts {
+        warnings.extend_from_slice(error.warnings());
+    }
+    OfflineRendering { texts, warnings }
+}
+
+/// Reads a template whatever its owner and mode, since a checkout is often writable by its group.
+fn read_from_checkout(path: &Path) -> Result<String, PrepareError> {
+    user_file::read_bytes(path, user_file::SIZE_MAX)
+        .and_then(user_file::decode)
+        .map_err(|error| PrepareError::Unusable(path.display().to_string(), error))
+}
+
+/// Returns what a v2 listing would have. That includes the directories of hidden keys, and without `recursive`, one level.
+fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
+    let root = clean(&subject.key);
+    let is_listed = |key: &str| match key.strip_prefix(root.trim_end_matches('/')) {
+        Some("") => true,
+        Some(below) if below.starts_with('/') && !below.contains("/_") => {
+            subject.recursive || !below[1..].contains('/')
+        }
+        Some(_) | None => false,
+    };
+
+    // Go backwards, because the tree keeps the first of two children with the same key.
+    let mut nodes = Vec::new();
+    for (key, value) in keys.iter().rev() {
+        let key = clean(key);
+        let directories = key.match_indices('/').map(|(end, _)| &key[..end]);
+        nodes.extend(
+            directories
+                .filter(|path| is_listed(path))
+                .map(|path| to_node(path, None)),
+        );
+        if is_listed(&key) {
+            nodes.push(to_node(&key, Some(value)));
+        }
+    }
+
+    let exists = root == "/" || !nodes.is_empty();
+    let listing = Node {
+        nodes,
+        ..to_node(&root, None)
+    };
+    Tree::new(&subject.key, 0, exists.then_some(listing))
+}
+
+/// Returns a v2 file, or without a value, a directory.
+fn to_node(key: &str, value: Option<&[u8]>) -> Node {
+    Node {
+        key: key.to_owned(),
+        dir: value.is_none(),
+        value: value.map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
+        ..Node::default()
+    }
+}
+
+fn list_v3(subject: &Subject, keys: &[(&str, &[u8])], warnings: &mut Warnings) -> Tree {
+    let mut tree = Tree::empty(&subject.key, Api::V3, 0);
+    for (key, value) in keys.iter().filter(|(key, _)| subject.has_key(key)) {
+        tree.assume(key, Some(value), warnings);
+    }
+    tree
+}

@@ -1,0 +1,377 @@
+//! Writing the files of a hook once, before their service starts.
+//!
+//! Only the holder of the state file's lock writes. If that is the hook service, this module merely waits for the files. It
+//! never waits for the hook's command, which may be restarting the very unit that has called it.
+
+use std::fmt::Display;
+use std::fs::{self, File, TryLockError};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use crate::agent::hook::event::state::StateError;
+use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt, TrialRecovery};
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::keys::state::read_parts;
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::reconcile::output::{NEW, to_temporary};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::empty_source::wait_for_sources;
+use crate::agent::hook::reconcile::rendering::prepare::{Prepared, look_up_host, prepare};
+use crate::agent::hook::reconcile::storage::backup;
+use crate::agent::hook::reconcile::storage::claim::claim;
+use crate::agent::hook::reconcile::storage::good::FileSet;
+use crate::agent::hook::reconcile::storage::origin::Origin;
+use crate::agent::hook::reconcile::storage::record::{RecordFile, RenderRecord};
+use crate::agent::hook::reconcile::storage::registration::to_group;
+use crate::agent::hook::reconcile::storage::unchecked::has_unchecked_files;
+use crate::agent::hook::shutdown::Shutdown;
+use crate::agent::hook::tail::OutputTail;
+use crate::agent::hook::v3::Warnings;
+use crate::agent::hook::{PrintLine, lock_file, status};
+use crate::agent::rollout::Progress;
+use crate::client::Client;
+use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
+
+/// The pause between two attempts to write the files.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The pause between two attempts to lock the gate.
+const GATE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The reason why a hook's files were not written.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum OnceError {
+    /// A cause that may end, such as an outage or a halt. Files that the hook has written before stay usable.
+    #[error("{0}")]
+    Blocked(String),
+    /// A fault of a template, a check or this host.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl OnceError {
+    fn blocked(cause: impl Display) -> Self {
+        Self::Blocked(cause.to_string())
+    }
+
+    fn failed(cause: impl Display) -> Self {
+        Self::Failed(cause.to_string())
+    }
+}
+
+impl From<ApplyError> for OnceError {
+    fn from(error: ApplyError) -> Self {
+        if matches!(error, ApplyError::Held(_)) {
+            Self::blocked(error)
+        } else {
+            Self::failed(error)
+        }
+    }
+}
+
+/// Ensures that a hook's files are in place. If that changes a file, the command stays pending for the hook service.
+///
+/// # Errors
+///
+/// [`OnceError::Blocked`] if the files are still missing at the deadline, and [`OnceError::Failed`] at once.
+pub(crate) async fn write_once(
+    plan: StatePlan,
+    client: &Arc<Client>,
+    deadline: Instant,
+    shutdown: &Shutdown,
+    print: PrintLine,
+) -> Result<(), OnceError> {
+    let plan = Arc::new(plan);
+    let mut last_cause = String::new();
+
+    loop {
+        let cause = match Box::pin(try_write(&plan, client, shutdown, print)).await {
+            Err(OnceError::Blocked(cause)) => cause,
+            done => return done,
+        };
+
+        // A version with other paths may be waiting for its turn, while the service still uses the previous files.
+        if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
+            print(
+                Some(&plan.name),
+                &format!("keeping the present files: {cause}"),
+            );
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(OnceError::Blocked(cause));
+        }
+        if cause != last_cause {
+            print(Some(&plan.name), &format!("waiting for the files: {cause}"));
+            last_cause = cause;
+        }
+
+        tokio::select! {
+            () = sleep(RETRY_PAUSE) => {}
+            () = shutdown.requested() => return Err(OnceError::Blocked(last_cause)),
+        }
+    }
+}
+
+/// Waits until no [`write_once`] works on a hook, and keeps further ones out until the returned file is closed.
+///
+/// A starting hook service thus waits for such a run, instead of failing at the lock of the state file.
+pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
+    let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
+    loop {
+        match lock_file::lock(&path) {
+            Ok(gate) => return Ok(gate),
+            Err(TryLockError::WouldBlock) => sleep(GATE_PAUSE).await,
+            Err(TryLockError::Error(error)) => return Err(StateError::Lock(path, error)),
+        }
+    }
+}
+
+async fn try_write(
+    plan: &Arc<StatePlan>,
+    client: &Arc<Client>,
+    shutdown: &Shutdown,
+    print: PrintLine,
+) -> Result<(), OnceError> {
+    let _gate = lock_gate(plan).await.map_err(OnceError::failed)?;
+    let (file, mut record) = match RecordFile::open(&plan.state, &plan.subject.label()) {
+        Ok(opened) => opened,
+        Err(StateError::InUse(_)) => return Err(OnceError::Blocked(describe_service(plan))),
+        Err(error) => return Err(OnceError::failed(error)),
+    };
+    record.adapt(plan).map_err(OnceError::failed)?;
+
+    let _claims = claim(plan).map_err(OnceError::failed)?;
+    for line in backup::clear_directories(plan, &record) {
+        print(Some(&plan.name), &line);
+    }
+
+    let mut attempt = Attempt {
+        plan: Arc::clone(plan),
+        client: Arc::clone(client),
+        file: Arc::new(file),
+        record,
+        context: Vec::new(),
+        stage: shutdown.stage.clone(),
+        print,
+        written: Vec::new(),
+        output: OutputTail::default(),
+        recovery: TrialRecovery::default(),
+    };
+
+    // Leave changes to the hook service if they need a turn, or may need a rollback.
+    let needs_service = plan.at_once.is_some() || plan.rolls_back;
+    if needs_service && !is_first_run(&attempt) {
+        return restore_lost_files(&mut attempt).await;
+    }
+
+    let prepared = render(&attempt).await?;
+    if plan.at_once.is_some() {
+        check_rollout(&attempt, &prepared).await?;
+    }
+    install(&mut attempt, prepared).await
+}
+
+/// Returns whether the hook has never acted on this host, and none of its files exists.
+fn is_first_run(attempt: &Attempt) -> bool {
+    let record = &attempt.record;
+    let has_acted = !record.has_never_passed()
+        || record.had_other_key
+        || !matches!(record.progress, None | Some(Progress::Settled));
+    !has_acted
+        && attempt
+            .plan
+            .signature_of_files()
+            .iter()
+            .all(Option::is_none)
+}
+
+/// Restores the files that passed last if they are gone, as in `/run` after a boot.
+async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
+    let needs_service = OnceError::blocked(
+        "only etcd-hooks.service changes the files of a hook with `rollout` or `on-failure: rollback`, and it is not running",
+    );
+    if attempt.record.has_never_passed() || has_usable_files(&attempt.plan) {
+        return Err(needs_service);
+    }
+
+    if attempt.plan.rolls_back && attempt.lacks_good_files().await {
+        attempt.record.is_command_pending = true;
+        attempt.save().await?;
+        return Ok(attempt.restore().await?);
+    }
+
+    // Without saved files, the keys serve only if they give the same files again. After a failure, those are the failed ones.
+    let prepared = render(attempt).await?;
+    let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
+    let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
+        files.iter().all(|file| {
+            attempt.record.files.get(&file.dest) == Some(&digest([file.content.as_bytes()]))
+        })
+    });
+    if !is_settled || !is_unchanged {
+        return Err(needs_service);
+    }
+    install(attempt, prepared).await
+}
+
+/// Renders the present keys.
+async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
+    let Attempt { plan, client, .. } = attempt;
+    let subjects = plan.watched_subjects();
+
+    let mut warnings = Warnings::default();
+    let parts = read_parts(client, &subjects, 0, &[], &mut warnings).await;
+    let parts =
+        parts.map_err(|error| OnceError::Blocked(format!("cannot read the keys: {error}")))?;
+    for (part, subject) in parts.iter().zip(&subjects) {
+        if let Some(warning) = part.coverage.describe(subject) {
+            attempt.log(&format!("warning: {warning}"));
+        }
+    }
+
+    let tree = Arc::new(Tree::join(parts));
+    if plan.is_outdated_in(&tree) {
+        return Err(OnceError::blocked(
+            "the hook has changed in the cluster, and only etcd-hooks.service takes the new version",
+        ));
+    }
+
+    look_up_host(plan, &tree, client)
+        .await
+        .map_err(OnceError::blocked)?;
+    let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
+    while wait_for_sources(plan, &prepared, attempt.print).await {
+        prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
+    }
+    if let Some(hold) = &prepared.hold {
+        return Err(OnceError::Blocked(hold.describe()));
+    }
+
+    Origin::save(plan, &tree).map_err(|error| {
+        OnceError::Failed(format!(
+            "cannot record the keys in the state directory: {error}"
+        ))
+    })?;
+    prepared.warnings.extend(warnings.all().iter().cloned());
+    Ok(prepared)
+}
+
+/// Fails unless a new host may take these keys without a turn.
+async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
+    // The cluster lists a rollout only for a user who may read all of its keys.
+    if prepared.is_partial || matches!(prepared.gap, Some(Gap::Below | Gap::Stale)) {
+        return Err(OnceError::blocked(
+            "the user may read only a part of the keys, so the state of the rollout is unknown; start etcd-hooks.service",
+        ));
+    }
+
+    let overview = attempt.client.fetch_rollouts().await;
+    let overview = overview.map_err(OnceError::blocked)?;
+    let group = to_group(&attempt.plan.name, &attempt.plan.subject);
+    let rollout = overview
+        .rollouts
+        .iter()
+        .find(|listed| listed.group == group);
+
+    match rollout.and_then(|rollout| find_obstacle(rollout, &prepared.state)) {
+        Some(obstacle) => Err(OnceError::Blocked(format!(
+            "{obstacle}; see etcdctl rollout status, or start etcd-hooks.service"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns why a state of the keys is not the one that the whole fleet runs.
+fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
+    if rollout.halt.is_some() {
+        return Some("the rollout is halted");
+    }
+    if rollout.paused_at.is_some() {
+        return Some("the rollout is paused");
+    }
+
+    let to_view = |state: &str| View {
+        state: state.to_owned(),
+        ..View::default()
+    };
+    let is_applied = rollout.hosts.iter().all(|host| {
+        host.phase == Phase::Applied && to_view(&host.state).has_values_of(&to_view(state))
+    });
+    if is_applied {
+        None
+    } else {
+        Some("not all hosts of the rollout have applied the present keys")
+    }
+}
+
+/// Checks and replaces the files, and records that the command is pending if one has changed.
+async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceError> {
+    for warning in &prepared.warnings {
+        attempt.log(&format!("warning: {warning}"));
+    }
+
+    attempt.refresh_context();
+    let mut change = attempt.write_and_check(prepared).await?;
+    attempt.replace(&mut change).await?;
+    change.wait_until_durable().await?;
+    attempt.save().await?;
+
+    for line in &attempt.written {
+        attempt.log(line);
+    }
+    Ok(())
+}
+
+/// Returns whether the files are those that the hook has written or rolled back to. Needs no lock.
+fn has_usable_files(plan: &StatePlan) -> bool {
+    if has_unchecked_files(plan) {
+        return false;
+    }
+
+    let bytes = fs::read(&plan.state).unwrap_or_default();
+    let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
+
+    // A rollback removes the files that the failed change has added, and then restarts the service.
+    let has_failed =
+        record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
+    if plan.rolls_back && has_failed && has_good_files(plan, &record) {
+        return true;
+    }
+
+    // Do not require the file of a new template, which may have to wait for a turn.
+    let mut dests = plan.files.iter().map(|file| &file.dest);
+    let written: Vec<&PathBuf> = dests
+        .clone()
+        .filter(|dest| record.files.contains_key(*dest))
+        .collect();
+    if written.is_empty() {
+        // The command becomes pending just before the new files are renamed.
+        let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
+        record.is_command_pending && dests.all(is_replaced)
+    } else {
+        written.iter().all(|dest| dest.exists())
+    }
+}
+
+fn has_good_files(plan: &StatePlan, record: &RenderRecord) -> bool {
+    match (FileSet::load(plan, record), FileSet::capture(plan)) {
+        (Ok(good), Ok(present)) => good.is_within(&present),
+        (Err(_), _) | (_, Err(_)) => false,
+    }
+}
+
+/// Says that the hook service has the hook, and what delays it.
+fn describe_service(plan: &StatePlan) -> String {
+    let status = status::read(&plan.state.with_extension("status"));
+    let mut status = status.unwrap_or_default();
+    status.running_since = None;
+
+    match status.detail(status::now()).as_str() {
+        "" => String::from("the hook service manages them"),
+        detail => format!("the hook service manages them ({detail})"),
+    }
+}

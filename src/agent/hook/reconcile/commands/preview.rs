@@ -1,0 +1,141 @@
+//! The changes that a hook would make to its files.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use similar::TextDiff;
+
+use crate::agent::hook::PrintLine;
+use crate::agent::hook::reconcile::keys::state::{KeyReadError, read_parts};
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::reconcile::output::Rendered;
+use crate::agent::hook::reconcile::plan::{BALANCER_WARNING, StatePlan};
+use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, look_up_host, prepare};
+use crate::agent::hook::subject::Subject;
+use crate::agent::hook::v3::Warnings;
+use crate::client::Client;
+
+/// The number of unchanged lines around each difference.
+const CONTEXT: usize = 3;
+
+/// The time for all diffs of a dry run. Finding the shortest diff takes quadratic time, and a longer one is correct too.
+const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// The time that each file gets even after that, which is enough for a small change.
+const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
+
+/// A file that a hook would write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Preview {
+    /// Its path.
+    pub(crate) path: PathBuf,
+    /// The difference to the file on disk, in the unified format; empty if there is none.
+    pub(crate) diff: String,
+}
+
+/// A key and its new value; none for a removal.
+pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// A dry run of hooks, with one listing for those that have the same keys.
+#[derive(Default)]
+pub(crate) struct Previewer<'a> {
+    trees: BTreeMap<Vec<Subject>, Arc<Tree>>,
+    changes: Vec<(&'a str, Option<&'a [u8]>)>,
+    /// The time that the diffs have taken so far.
+    diff_time: Duration,
+}
+
+impl<'a> Previewer<'a> {
+    /// Creates one that renders as if these changes were applied.
+    pub(crate) fn after(changes: &[KeyChange<'a>]) -> Self {
+        let changes = changes
+            .iter()
+            .filter_map(|&(key, value)| Some((str::from_utf8(key).ok()?, value)));
+        Self {
+            trees: BTreeMap::new(),
+            changes: changes.collect(),
+            diff_time: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether a hook watches one of the changed keys.
+    pub(crate) fn is_affected(&self, plan: &StatePlan) -> bool {
+        let has_change =
+            |subject: &Subject| self.changes.iter().any(|(key, _)| subject.has_key(key));
+        plan.subjects().iter().any(has_change)
+    }
+
+    /// Renders the templates of a hook, and prints warnings about them and its keys. The outer error is that of reading the keys.
+    pub(crate) async fn preview(
+        &mut self,
+        plan: &StatePlan,
+        client: &Arc<Client>,
+        print: PrintLine,
+    ) -> Result<Result<Vec<Preview>, Arc<PrepareError>>, Box<KeyReadError>> {
+        let warn = |text: &String| print(Some(&plan.name), &format!("warning: {text}"));
+        let tree = match self.trees.entry(plan.subjects()) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let mut warnings = Warnings::default();
+                let mut parts = read_parts(client, new.key(), 0, &[], &mut warnings).await?;
+                for (part, subject) in parts.iter_mut().zip(new.key()) {
+                    part.coverage.describe(subject).iter().for_each(warn);
+                    for (key, value) in self.changes.iter().filter(|(key, _)| subject.has_key(key))
+                    {
+                        part.assume(key, *value, &mut warnings);
+                    }
+                }
+                warnings.all().iter().for_each(warn);
+                new.insert(Arc::new(Tree::join(parts)))
+            }
+        };
+
+        if plan.at_once.is_some() && !plan.follows_services() && tree.has_transient_keys() {
+            warn(&BALANCER_WARNING.to_owned());
+        }
+
+        // The rendering reports this error.
+        let _ = look_up_host(plan, tree, client).await;
+        let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
+        prepared.warnings.iter().for_each(warn);
+        if let Some(hold) = &prepared.hold {
+            warn(&format!("held: {}", hold.describe()));
+        }
+
+        Ok(prepared
+            .files
+            .map(|files| files.into_iter().map(|file| self.compare(file)).collect()))
+    }
+
+    fn compare(&mut self, file: Rendered) -> Preview {
+        // Reading a pipe or a device might never end.
+        let old = if file.dest.is_file() {
+            std::fs::read(&file.dest).unwrap_or_default()
+        } else {
+            Vec::new()
+        };
+        let old = String::from_utf8_lossy(&old).into_owned();
+
+        let began = Instant::now();
+        let timeout = DIFF_TIME_MAX
+            .saturating_sub(self.diff_time)
+            .max(DIFF_TIME_MIN);
+        let diff = TextDiff::configure()
+            .timeout(timeout)
+            .diff_lines(&old, &file.content);
+        self.diff_time += began.elapsed();
+
+        let path = file.dest.display().to_string();
+        let diff = diff
+            .unified_diff()
+            .context_radius(CONTEXT)
+            .header(&path, &path)
+            .to_string();
+        Preview {
+            path: file.dest,
+            diff,
+        }
+    }
+}

@@ -1,0 +1,388 @@
+//! Carries out what a [`Turn`] decides: the withdrawal before the files are replaced, and the command, `verify`, the hold and
+//! the return after that.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::apply::{ApplyError, Attempt};
+use super::observer::Observer;
+use super::process::TurnProcess;
+use crate::agent::announce::withhold::{Selection, is_supported_by};
+use crate::agent::hook::command::Outcome;
+use crate::agent::hook::event::state::{Lock, StateError};
+use crate::agent::hook::reconcile::output::Rendered;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::storage::drift::is_left_alone;
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::rollout::turn::{
+    AffectedService, Delay, Turn, TurnAction, TurnEnd, TurnPhase, TurnPlan,
+};
+use crate::agent::services::list_announced;
+use crate::fleet::report::Item;
+use crate::fleet::rollout::{Group, Request, Response, TurnTerms};
+
+/// The timeout of a `verify` that tells whether the service runs before a change.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause between two attempts to lock out the commands of other rollouts.
+const LOCK_EVERY: Duration = Duration::from_millis(50);
+
+/// The length from which a wait is logged. Every turn waits for its followers briefly.
+const NOTABLE_DELAY: Duration = Duration::from_secs(2);
+
+/// The conditions of one change or rollback.
+#[derive(Clone, Default)]
+pub(crate) struct TrialTerms {
+    pub(crate) is_rollback: bool,
+    /// The time for which `verify` must keep passing.
+    pub(crate) hold: Duration,
+    /// Whether the commands of other rollouts must not run at the same time.
+    pub(crate) is_exclusive: bool,
+    /// The renderings, and the digest of the present one. Another one ends a `verify` that has not passed.
+    pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
+    /// The terms from the cluster. They are empty below cluster version 6.
+    pub(crate) granted: TurnTerms,
+    /// The state that last succeeded on the whole rollout.
+    pub(crate) proven: Option<String>,
+    /// Whether the rollback follows a failed change, which has chosen the earlier files to return to.
+    pub(crate) undoes_change: bool,
+    /// Whether `verify` is known to fail with the last good files, so that it cannot confirm a rollback.
+    pub(crate) skips_verify: bool,
+    /// The step that asks for the turn again.
+    pub(crate) confirmation: Option<(Group, Request)>,
+}
+
+/// A running turn.
+pub(crate) struct Activation {
+    pub(crate) turn: Turn,
+    terms: TrialTerms,
+    observer: Observer,
+    process: TurnProcess,
+    /// The lock that keeps the commands of other rollouts out.
+    lock: Option<Lock>,
+    /// The lock that keeps other hooks from putting unchecked files in place until the command has ended.
+    pub(crate) service_lock: Option<Lock>,
+    /// The last failed run since a success, and its output.
+    failure: Option<(Outcome, String)>,
+    has_newer_files: bool,
+    delay: Option<Delay>,
+    /// The time at which the present delay is logged.
+    log_at: Option<Instant>,
+}
+
+impl Activation {
+    /// Returns whether the command has succeeded.
+    pub(crate) fn is_after_command(&self) -> bool {
+        matches!(
+            self.turn.phase(),
+            TurnPhase::Verifying | TurnPhase::Returning
+        )
+    }
+
+    async fn decide(&mut self, plan: &StatePlan, record: &RenderRecord) -> TurnAction {
+        let is_after_command = self.is_after_command();
+        if is_after_command {
+            self.service_lock = None;
+            self.look_for_newer_files(plan, record);
+        }
+
+        let mut observed = self.observer.observe(is_after_command).await;
+        observed.has_newer_files = self.has_newer_files;
+        self.turn.next(&observed, Instant::now())
+    }
+
+    fn look_for_newer_files(&mut self, plan: &StatePlan, record: &RenderRecord) {
+        let Some((renderings, digest)) = &mut self.terms.renderings else {
+            return;
+        };
+        if !renderings.has_changed().unwrap_or(false) {
+            return;
+        }
+
+        // Keys that are set back render the files that a rollback is verifying.
+        let needs_no_write =
+            |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
+        let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
+        self.has_newer_files = renderings
+            .borrow_and_update()
+            .as_ref()
+            .is_some_and(|latest| {
+                latest.digest != *digest
+                    && latest.hold.is_none()
+                    && latest.files.as_ref().is_ok_and(differ)
+            });
+    }
+}
+
+impl Attempt {
+    /// Begins a turn, and returns when the files may be replaced. A resumed turn skips the withdrawal and the command.
+    pub(crate) async fn withdraw(
+        &mut self,
+        terms: &TrialTerms,
+        is_resumed: bool,
+    ) -> Result<Box<Activation>, ApplyError> {
+        let observer = Observer::start(&self.client, &self.record.services);
+        let plan = self.plan_turn(terms, is_resumed, &observer.read_announcers().await);
+        let mut activation = Box::new(Activation {
+            turn: Turn::new(plan, Instant::now()),
+            terms: terms.clone(),
+            observer,
+            process: TurnProcess::idle(),
+            lock: None,
+            service_lock: None,
+            failure: None,
+            has_newer_files: false,
+            delay: None,
+            log_at: None,
+        });
+
+        let before = self.recovery.withheld.selection.clone();
+        self.begin_withholding(&activation.turn, terms).await?;
+        if !is_resumed && let Err(error) = Box::pin(self.drive(&mut activation)).await {
+            if self.plan.withholds() && self.withhold(before).is_err() {
+                self.release_services();
+            }
+            return Err(error);
+        }
+        Ok(activation)
+    }
+
+    /// Runs the command, and waits until the services are back. The files must be in place.
+    pub(crate) async fn activate(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        if activation.terms.is_exclusive
+            && !activation.is_after_command()
+            && !self.plan.spec.words.is_empty()
+        {
+            activation.lock = self.lock_commands().await?;
+        }
+        activation.observer.note_units().await;
+
+        match Box::pin(self.drive(activation)).await {
+            // A failure says nothing about the files while the host may be shutting its services down.
+            Err(_) if self.is_stopping() && self.plan.is_guarded() => Err(ApplyError::Interrupted),
+            result => result,
+        }
+    }
+
+    /// Runs `verify` once, and returns whether it passes; none without one, or if it takes too long.
+    pub(crate) async fn probe_service(&self) -> Option<bool> {
+        // A new version of the hook cannot judge the files of the previous one.
+        let previous = self.plan.find_previous(&self.record);
+        let mut spec = match previous {
+            Some(previous) if !self.record.is_command_pending => previous.verify.clone()?,
+            Some(_) | None => self.plan.verify.clone()?,
+        };
+
+        spec.timeout = spec.timeout.min(Some(PROBE_TIMEOUT));
+        let outcome = self.execute(Arc::new(spec)).await;
+        (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
+    }
+
+    /// Returns whether `verify` passes now or, without one, whether an affected service is announced.
+    pub(crate) async fn has_recovered(&self) -> bool {
+        if self.plan.verify.is_some() {
+            return self.probe_service().await == Some(true);
+        }
+
+        let announced = list_announced(&self.client).await;
+        let services = &self.record.services;
+
+        // One service suffices, because it may be the last instance, and the missing ones may belong to other hooks.
+        services.is_empty() || services.iter().any(|service| announced.contains(service))
+    }
+
+    fn plan_turn(&self, terms: &TrialTerms, is_resumed: bool, announcers: &[Item]) -> TurnPlan {
+        let withdrawn = &self.recovery.withheld.selection.keys;
+        let services = self.record.services.iter().map(|service| AffectedService {
+            key: service.name.clone(),
+            is_replaceable: service.is_among(&terms.granted.replaceable),
+            can_withdraw: service.select(announcers).all(is_supported_by)
+                && !withdrawn.contains(&service.name),
+        });
+
+        let command_timeout = self.plan.spec.timeout.unwrap_or_default();
+        TurnPlan {
+            is_rollback: terms.is_rollback,
+            is_resumed,
+            has_verify: self.plan.verify.is_some() && !terms.skips_verify,
+            command_timeout,
+            verify_timeout: self.plan.verify_timeout(),
+            hold: terms.hold,
+            withholds: self.plan.withholds(),
+            is_overridden: terms.granted.is_overridden,
+            services: services.collect(),
+        }
+    }
+
+    async fn begin_withholding(
+        &mut self,
+        turn: &Turn,
+        terms: &TrialTerms,
+    ) -> Result<(), ApplyError> {
+        if !turn.is_withholding() {
+            if !self.record.services.is_empty() {
+                // Ignore an error, because this lease only makes a stopping announcer wait longer for the cluster.
+                let _ = self.withhold(Selection::default());
+            }
+            return Ok(());
+        }
+
+        let mut keys = turn.list_withdrawn();
+        let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
+        if !keys.is_empty() {
+            self.log(&format!("withdrawing {}", keys.join(", ")));
+            // Remember the services, which a restarted hook would not find announced. A later save reports a full disk.
+            let _ = self.save().await;
+        }
+
+        keys.extend_from_slice(&self.recovery.withheld.selection.keys);
+        let names = self.plan.named_services().to_vec();
+        if let Err(error) = self.withhold(Selection { keys, names }) {
+            let reason = format!("cannot withhold the services: {error}");
+            if may_postpone {
+                return Err(ApplyError::Postponed(reason));
+            }
+            self.log(&format!("warning: {reason}"));
+        }
+        Ok(())
+    }
+
+    /// Carries out the turn's actions until the files are to be replaced, or until it ends.
+    async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        loop {
+            let action = activation.decide(&self.plan, &self.record).await;
+            self.log_delay(activation);
+            if activation.is_after_command() && !activation.turn.is_withholding() {
+                self.release_services();
+            }
+
+            match action {
+                TurnAction::Replace => return Ok(()),
+                TurnAction::End(end) => {
+                    activation.process.terminate().await;
+                    return self.conclude(end, activation.failure.take());
+                }
+                TurnAction::Confirm => {
+                    let response = self.confirm(&mut activation.terms).await;
+                    activation.turn.confirmed(response.as_ref(), Instant::now());
+                }
+                TurnAction::RunCommand if self.plan.spec.words.is_empty() => {
+                    activation.turn.finished(true)
+                }
+                TurnAction::RunCommand => {
+                    activation.process = TurnProcess::start(self, &self.plan.spec)
+                }
+                TurnAction::Verify => match &self.plan.verify {
+                    Some(verify) => activation.process = TurnProcess::start(self, verify),
+                    None => activation.turn.finished(true),
+                },
+                TurnAction::Terminate => {
+                    activation.process.time_out();
+                    self.wait_for_process(activation).await;
+                }
+                TurnAction::Wait if self.is_stopping() && !activation.process.is_running() => {
+                    return Err(ApplyError::Interrupted);
+                }
+                TurnAction::Wait => self.wait_for_process(activation).await,
+            }
+        }
+    }
+
+    /// Waits for one tick, and tells the turn if its process has ended.
+    async fn wait_for_process(&self, activation: &mut Activation) {
+        let shutdown = *self.stage.borrow();
+        let Some(outcome) = activation.process.wait(shutdown).await else {
+            return;
+        };
+
+        activation.lock = None;
+        activation.turn.finished(outcome.is_success());
+        if outcome.is_success() {
+            activation.failure = None;
+            return;
+        }
+
+        // A run that the deadline has cut short says less than the one before it.
+        if activation.failure.is_none() || !matches!(outcome, Outcome::TimedOut(_)) {
+            activation.failure = Some((outcome, self.output.take()));
+        }
+        // One failure ends the hold, so rule out an outage that has only just begun.
+        if activation.turn.phase() == TurnPhase::Returning {
+            activation.observer.probe_cluster().await;
+        }
+    }
+
+    async fn confirm(&self, terms: &mut TrialTerms) -> Option<Response> {
+        let (group, request) = terms.confirmation.as_mut()?;
+        let Ok(Ok(response)) =
+            timeout(REQUEST_TIMEOUT, self.client.send_step(group, request)).await
+        else {
+            self.client.reload_credentials();
+            return None;
+        };
+
+        request.seen = response.revision;
+        Some(response)
+    }
+
+    fn conclude(&self, end: TurnEnd, failure: Option<(Outcome, String)>) -> Result<(), ApplyError> {
+        let limit = self.plan.verify_timeout();
+        let (outcome, output) = failure.unwrap_or((Outcome::TimedOut(limit), String::new()));
+        self.output.take();
+        self.output.push(output.as_bytes());
+
+        match end {
+            TurnEnd::Passed => Ok(()),
+            TurnEnd::PassedWithout(missing) => {
+                self.log(&format!(
+                    "warning: the rollback has passed verify, but {missing}"
+                ));
+                Ok(())
+            }
+            TurnEnd::Postponed(reason) => Err(ApplyError::Postponed(reason)),
+            TurnEnd::Superseded => Err(ApplyError::Superseded),
+            TurnEnd::CommandFailed => Err(ApplyError::Command(self.plan.spec.name(), outcome)),
+            TurnEnd::VerifyFailed => Err(ApplyError::Verify(limit, outcome)),
+            TurnEnd::Relapsed(after) => Err(ApplyError::Relapse(after.as_secs(), outcome)),
+            TurnEnd::NotBack(loss) => Err(ApplyError::Return(loss)),
+        }
+    }
+
+    fn log_delay(&self, activation: &mut Activation) {
+        if activation.turn.delay() != activation.delay.as_ref() {
+            activation.delay = activation.turn.delay().cloned();
+            activation.log_at = Some(Instant::now() + NOTABLE_DELAY);
+        }
+
+        if let Some(delay) = &activation.delay
+            && activation.log_at.is_some_and(|due| due <= Instant::now())
+        {
+            self.log(&format!("the turn is {delay}"));
+            activation.log_at = None;
+        }
+    }
+
+    /// Waits for the commands of other rollouts. The cluster does not order those that need no turn.
+    async fn lock_commands(&self) -> Result<Option<Lock>, ApplyError> {
+        loop {
+            match Lock::take(&self.plan.state.with_file_name(".commands")) {
+                Err(StateError::InUse(_)) if self.is_stopping() => {
+                    return Err(ApplyError::Interrupted);
+                }
+                Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
+                // A full disk must not prevent a rollback.
+                taken => return Ok(taken.ok()),
+            }
+        }
+    }
+
+    fn is_stopping(&self) -> bool {
+        *self.stage.borrow() >= Stage::Stopping
+    }
+}

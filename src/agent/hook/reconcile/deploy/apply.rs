@@ -1,0 +1,543 @@
+//! Bringing a host in line with what was rendered: check all files, replace them, run the command once.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::deferred::{DeferredWork, open_replaced};
+use crate::agent::announce::withhold::{Selection, Withholding};
+use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
+use crate::agent::hook::event::state::Lock;
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::output::{
+    Difference, NewFile, Rendered, WriteError, replace_all, sync_each,
+};
+use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
+use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, Prepared};
+use crate::agent::hook::reconcile::storage::backup;
+use crate::agent::hook::reconcile::storage::drift::is_left_alone;
+use crate::agent::hook::reconcile::storage::good::FileSet;
+use crate::agent::hook::reconcile::storage::record::{RecordFile, RenderRecord};
+use crate::agent::hook::reconcile::storage::unchecked::{
+    UncheckedFiles, restore_old_files, to_kept_path,
+};
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::tail::OutputTail;
+use crate::agent::hook::{PrintLine, elsewhere};
+use crate::agent::rollout::turn::Loss;
+use crate::client::Client;
+
+/// The plan, client and state with which a hook changes its host.
+pub(crate) struct Attempt {
+    pub(crate) plan: Arc<StatePlan>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) file: Arc<RecordFile>,
+    /// The content of the state file.
+    pub(crate) record: RenderRecord,
+    /// Variables for each command.
+    pub(crate) context: Vec<(&'static str, String)>,
+    pub(crate) stage: watch::Receiver<Stage>,
+    pub(crate) print: PrintLine,
+    /// A line for each file that was replaced, whether the command succeeded or not.
+    pub(crate) written: Vec<String>,
+    /// The output of the last command.
+    pub(crate) output: OutputTail,
+    pub(crate) recovery: TrialRecovery,
+}
+
+/// The state that avoids a needless restart or a failed rollback.
+#[derive(Default)]
+pub(crate) struct TrialRecovery {
+    /// The files that have passed, until they are saved as the last good ones.
+    pub(crate) unsaved: Option<FileSet>,
+    /// The files that last succeeded on the whole rollout, while a rollback tries them instead of the last good ones.
+    pub(crate) proven: Option<FileSet>,
+    /// The replaced files. While they are open, their blocks are reserved for the rollback.
+    pub(crate) replaced: Vec<File>,
+    /// Whether the command of the last rollback has succeeded, so that its service may only be slow to start.
+    pub(crate) has_run_rollback: bool,
+    pub(crate) withheld: Withheld,
+}
+
+/// The hook's lease, and the services that it keeps from being announced.
+#[derive(Default)]
+pub(crate) struct Withheld {
+    pub(crate) lease: Option<Withholding>,
+    pub(crate) selection: Selection,
+}
+
+/// A state whose new files are written and checked.
+pub(crate) struct Change {
+    index: u64,
+    /// The digests of the listing, and of each file.
+    tree: String,
+    pub(crate) digests: BTreeMap<PathBuf, String>,
+    is_partial: bool,
+    /// Whether the keys of a hook without templates have changed.
+    by_tree: bool,
+    pub(crate) new: Vec<NewFile>,
+    /// A line for each file whose content changes.
+    lines: Vec<String>,
+    /// Whether the command runs even if nothing differs.
+    pub(crate) is_forced: bool,
+    /// The files that another program has edited and that `drift: report` leaves, as they were rendered.
+    pub(crate) edited: Vec<Rendered>,
+    /// The new files, once they are in place and have passed the hook's check.
+    pub(crate) installed: Option<UncheckedFiles>,
+    /// The lock against other hooks of the same service. It follows `installed`, so it is released after the files are restored.
+    pub(crate) service_lock: Option<Lock>,
+    deferred: Option<DeferredWork>,
+}
+
+impl Change {
+    /// Waits until the replaced files survive a power failure.
+    pub(crate) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
+        let Some(work) = self.deferred.take() else {
+            return Ok(());
+        };
+        let finished = work
+            .finish()
+            .await
+            .map_err(|error| ApplyError::Lost(error.to_string()))?;
+        finished.map_err(ApplyError::Write)
+    }
+
+    pub(crate) fn needs_command(&self) -> bool {
+        self.is_forced || self.by_tree || !self.lines.is_empty()
+    }
+}
+
+/// The failure of an attempt.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    #[error("{0}")]
+    Prepare(Arc<PrepareError>),
+    #[error("{0}")]
+    Write(WriteError),
+    /// The hook may not have found the keys that are meant, for this reason.
+    #[error("nothing was changed: {0}")]
+    Held(String),
+    /// The state file cannot be written.
+    #[error("cannot write the state file {0}: {1}")]
+    Record(PathBuf, std::io::Error),
+    /// The check of a file, by its path, refused the new one.
+    #[error("the check of the new {0} {1}; no file was replaced")]
+    Check(String, Outcome),
+    /// The hook's check refused the new files.
+    #[error("the check of the new files {0}; restored the old files, and ran no command")]
+    HookCheck(Outcome),
+    /// The command, by its name.
+    #[error("{0} {1}")]
+    Command(String, Outcome),
+    /// The time in which `verify` did not pass, and its last result.
+    #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
+    Verify(Duration, Outcome),
+    /// The seconds for which `verify` had passed, and its result then.
+    #[error("verify passed for only {0} s: then it {1}")]
+    Relapse(u64, Outcome),
+    #[error("{0}")]
+    Return(Loss),
+    /// The command could not begin, for a reason that is not the fault of the change, such as a failed withdrawal.
+    #[error("postponed: {0}")]
+    Postponed(String),
+    #[error("stopped waiting for the service, since the keys give other files")]
+    Superseded,
+    /// The hook was stopped before the files had passed.
+    #[error("stopped before the files had passed; going on at the next start")]
+    Interrupted,
+    /// The thread that writes the files panicked.
+    #[error("cannot write the files: {0}")]
+    Lost(String),
+}
+
+impl ApplyError {
+    /// The error in a few words, for a status line.
+    pub(crate) fn summary(&self) -> String {
+        match self {
+            Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
+            Self::Prepare(error) if matches!(**error, PrepareError::MissingKey(_)) => {
+                String::from("template not rendered: its source-key has no value")
+            }
+            Self::Prepare(error) => match error.fail_message() {
+                Some(message) => format!("template: {message}"),
+                None => String::from("template not rendered"),
+            },
+            Self::Write(error) => format!("file not written: {error}"),
+            Self::Record(..) | Self::Postponed(_) | Self::Superseded => self.to_string(),
+            Self::Relapse(seconds, outcome) => format!(
+                "verify: {} after passing for {seconds} s",
+                outcome.summary()
+            ),
+            Self::Return(Loss::Died(_)) => String::from("a service has died"),
+            Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
+            Self::Lost(_) => String::from("file not written"),
+            Self::Held(_) => String::from("files kept, because keys are missing"),
+            Self::Check(_, outcome) | Self::HookCheck(outcome) => {
+                format!("check: {}", outcome.summary())
+            }
+            Self::Command(_, outcome) => outcome.summary(),
+            Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
+            Self::Interrupted => String::from("interrupted"),
+        }
+    }
+
+    /// Returns the name of the step that has failed, and its output or else the whole error.
+    pub(crate) fn explain(&self, output: &OutputTail) -> (&'static str, String) {
+        let (step, has_output) = match self {
+            Self::Prepare(_) | Self::Held(_) => ("template", false),
+            Self::Write(_) | Self::Record(..) | Self::Lost(_) => ("write", false),
+            Self::Check(..) | Self::HookCheck(_) => ("check", true),
+            Self::Command(..) | Self::Interrupted => ("command", true),
+            Self::Verify(..) | Self::Superseded => ("verify", true),
+            Self::Relapse(..) => ("hold", true),
+            Self::Return(_) => ("return", false),
+            Self::Postponed(_) => ("withdraw", false),
+        };
+        if !has_output {
+            output.take();
+            output.push(self.to_string().as_bytes());
+        }
+        (step, output.take())
+    }
+
+    /// Returns whether the disk of this host is at fault, whatever the keys are.
+    pub(crate) fn is_of_disk(&self) -> bool {
+        matches!(self, Self::Record(..))
+            || matches!(self, Self::Write(error) if error.is_disk_full())
+    }
+
+    /// Whether a command was terminated because the process is stopping.
+    pub(crate) fn is_shutdown(&self) -> bool {
+        matches!(
+            self,
+            Self::Check(_, Outcome::Stopped)
+                | Self::HookCheck(Outcome::Stopped)
+                | Self::Command(_, Outcome::Stopped)
+                | Self::Interrupted
+        )
+    }
+
+    /// The exit code for a hook that it stops.
+    pub(crate) fn code(&self) -> u8 {
+        match self {
+            Self::Check(_, outcome)
+            | Self::HookCheck(outcome)
+            | Self::Command(_, outcome)
+            | Self::Verify(_, outcome)
+            | Self::Relapse(_, outcome) => outcome.code(),
+            Self::Prepare(_)
+            | Self::Write(_)
+            | Self::Held(_)
+            | Self::Record(..)
+            | Self::Return(_)
+            | Self::Postponed(_)
+            | Self::Superseded
+            | Self::Interrupted
+            | Self::Lost(_) => 1,
+        }
+    }
+}
+
+impl Attempt {
+    /// Writes the new files beside the old ones, and checks them.
+    pub(crate) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        let Prepared {
+            index,
+            tree,
+            files,
+            is_missing,
+            is_partial,
+            ..
+        } = prepared;
+        let files = files.map_err(ApplyError::Prepare)?;
+        let by_tree = files.is_empty() && tree != self.record.tree;
+        let digests = files.iter().map(|file| {
+            let content = digest([file.content.as_bytes()]);
+            (file.dest.clone(), content)
+        });
+        let digests: BTreeMap<_, _> = digests.collect();
+
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        let Differing { files, new, edited } =
+            in_thread(move || write_new(&plan, &record, files)).await?;
+
+        let changed = files
+            .iter()
+            .filter(|(_, difference)| *difference == Difference::Content);
+        let changed: Vec<&Path> = changed.map(|(file, _)| &*file.dest).collect();
+        if is_partial && self.record.was_whole && (by_tree || !changed.is_empty()) {
+            return Err(ApplyError::Held(format!(
+                "the user may read only a part of the keys that the hook last acted on; grant the permission again, or, to go \
+                 on with that part, remove {} and restart the hook",
+                self.plan.state.display()
+            )));
+        }
+        if is_missing {
+            self.protect_foreign(&changed).await?;
+        }
+        self.check_each(&new).await?;
+
+        let lines = changed.iter().map(|dest| {
+            let path = dest.display();
+            if self.record.files.get(*dest) == digests.get(*dest) {
+                format!("{path} was changed or removed by another program; restored")
+            } else {
+                format!("wrote {path} for index {index}")
+            }
+        });
+        Ok(Change {
+            lines: lines.collect(),
+            index,
+            tree,
+            is_forced: false,
+            is_partial,
+            by_tree,
+            digests,
+            new,
+            edited,
+            installed: None,
+            service_lock: None,
+            deferred: None,
+        })
+    }
+
+    /// Renames the new files over the old ones, unless the hook's check fails.
+    pub(crate) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
+        Box::pin(self.check_together(change)).await?;
+        for warning in change.new.iter().flat_map(|file| &file.link_warning) {
+            self.log(&format!("warning: {warning}"));
+        }
+
+        let mut replaced = Vec::new();
+        let is_overlapped = overlaps_disk_work(&self.plan);
+        if is_overlapped {
+            replaced = open_replaced(&self.plan, &change.new);
+        }
+
+        let before = self.record.clone();
+        let new = self.begin_replacing(change).await;
+        // No file has changed for good, so nothing is to be rolled back.
+        let new = new.inspect_err(|_| self.record = before)?;
+
+        match change.installed.take() {
+            Some(installed) => in_thread(move || installed.commit()).await?,
+            None if is_overlapped => {
+                change.deferred =
+                    Some(in_thread(move || DeferredWork::replace(&new, replaced)).await?);
+            }
+            None => in_thread(move || replace_all(&new)).await?,
+        }
+        self.written = std::mem::take(&mut change.lines);
+        self.record.files = std::mem::take(&mut change.digests);
+        Ok(())
+    }
+
+    /// Saves the backups, and records that the command is pending. Returns the new files.
+    async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
+        let mut new = std::mem::take(&mut change.new);
+        self.select_backups(&mut new);
+        let unsynced = new
+            .iter_mut()
+            .filter_map(|file| Some((file.dest.clone(), file.unsynced.take()?)))
+            .collect();
+
+        let plan = Arc::clone(&self.plan);
+        let is_installed = change.installed.is_some();
+        let backing_up = in_thread(move || {
+            for file in new.iter().filter(|file| file.is_backed_up) {
+                let old = if is_installed {
+                    to_kept_path(&file.old)
+                } else {
+                    file.old.to_path_buf()
+                };
+                // Another program may have removed the old file during the checks.
+                if old.symlink_metadata().is_ok() {
+                    backup::save(&plan, &file.dest, &old).map_err(|error| file.error(error))?;
+                }
+            }
+            Ok(new)
+        });
+        let writing = async {
+            let (new, synced) = tokio::join!(backing_up, in_thread(move || sync_each(unsynced)));
+            synced.and(new)
+        };
+
+        let before = self.record.clone();
+        self.record.forget_replaced(&change.digests);
+        self.record.is_command_pending |= change.needs_command();
+        if !change.is_forced && change.lines.is_empty() {
+            return writing.await;
+        }
+
+        // Save the record, so that a process that ends before the command has succeeded runs it at its next start.
+        if !overlaps_disk_work(&self.plan) {
+            let new = writing.await?;
+            self.save().await?;
+            return Ok(new);
+        }
+
+        // Sync all at once, because their order does not matter until a file is replaced.
+        let (new, saved) = tokio::join!(writing, self.save());
+        if new.is_err() && saved.is_ok() {
+            self.record = before;
+            // If this fails too, the command only runs once more than it has to.
+            let _ = self.save().await;
+        }
+        let new = new?;
+        saved.map(|()| new)
+    }
+
+    /// Records that the host has the state.
+    pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
+        change.wait_until_durable().await?;
+
+        let cluster = self
+            .context
+            .iter()
+            .find(|(name, _)| *name == "ETCD_CLUSTER_ID");
+        self.record.cluster = cluster
+            .map(|(_, id)| id.clone())
+            .filter(|id| !id.is_empty());
+        (self.record.index, self.record.tree) = (change.index, change.tree);
+        self.record.was_whole = !change.is_partial;
+        self.record.hook.clone_from(&self.plan.hook.source);
+        self.record.end_command();
+        self.save().await
+    }
+
+    /// Keeps each backup whose file was replaced since the command last succeeded.
+    fn select_backups(&mut self, new: &mut [NewFile]) {
+        if self.record.is_command_pending && self.record.working.is_empty() {
+            // An earlier release has saved this record, just before it replaced the files.
+            for FilePlan { dest, .. } in &self.plan.files {
+                let before = self.record.files.get(dest).cloned();
+                let before = before.unwrap_or_else(|| String::from("unknown"));
+                self.record.working.insert(dest.clone(), before);
+            }
+        }
+        for file in new {
+            let found = file
+                .old_digest
+                .clone()
+                .unwrap_or_else(|| String::from("none"));
+            let working = self.record.working.entry(file.dest.clone());
+            file.is_backed_up &= *working.or_insert_with(|| found.clone()) == found;
+        }
+    }
+
+    /// Fails if a hook without keys would replace a file that it has not written, while keys that it may have meant exist.
+    async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
+        let is_foreign = |dest: &&&Path| {
+            !self.record.files.contains_key(**dest)
+                && dest.metadata().is_ok_and(|found| found.len() > 0)
+        };
+        let Some(dest) = changed.iter().find(is_foreign) else {
+            return Ok(());
+        };
+        let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(warning)) => warning,
+            Err(error) => {
+                format!("the hook has no keys, and cannot look into the other keyspace ({error})")
+            }
+        };
+        Err(ApplyError::Held(format!(
+            "{reason}; to render {} without keys, remove it",
+            dest.display()
+        )))
+    }
+
+    pub(crate) async fn execute(&self, spec: Arc<CommandSpec>) -> Outcome {
+        Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
+    }
+
+    /// Discards the output of the last command, and returns the input of the next one.
+    pub(crate) fn begin_input(&self) -> Input {
+        self.output.take();
+        Input {
+            tail: Some(self.output.clone()),
+            context: self.context.clone(),
+            ..Input::default()
+        }
+    }
+
+    pub(crate) fn log(&self, text: &str) {
+        (self.print)(Some(&self.plan.name), text);
+    }
+
+    pub(crate) async fn save(&self) -> Result<(), ApplyError> {
+        let (file, record) = (Arc::clone(&self.file), self.record.clone());
+        let saving = tokio::task::spawn_blocking(move || file.save(&record));
+        match saving.await {
+            Ok(saved) => saved.map_err(|error| ApplyError::Record(self.plan.state.clone(), error)),
+            Err(error) => Err(ApplyError::Lost(error.to_string())),
+        }
+    }
+}
+
+/// Returns whether syncs run side by side. They keep their order for a hook that may have to undo its change.
+fn overlaps_disk_work(plan: &StatePlan) -> bool {
+    // Each file takes up to three more descriptors.
+    const FILES_MAX: usize = 8;
+
+    !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
+}
+
+/// The files that differ, and a new file for each.
+#[derive(Default)]
+struct Differing {
+    files: Vec<(Rendered, Difference)>,
+    new: Vec<NewFile>,
+    /// The files that differ, but that `drift: report` leaves.
+    edited: Vec<Rendered>,
+}
+
+fn write_new(
+    plan: &StatePlan,
+    record: &RenderRecord,
+    files: Vec<Rendered>,
+) -> Result<Differing, WriteError> {
+    // An earlier attempt may have failed to restore them.
+    restore_old_files(plan)?;
+    plan.create_directories()?;
+
+    // A check may execute a new file, which must be closed for that.
+    let has_checks = plan.files.iter().any(|file| file.check.is_some());
+    let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
+
+    let mut differing = Differing::default();
+    for file in files {
+        let Some(difference) = file.difference()? else {
+            continue;
+        };
+
+        if difference == Difference::Content && is_left_alone(plan, record, &file) {
+            file.correct_attributes()?;
+            differing.edited.push(file);
+        } else {
+            let new = if is_sync_delayed {
+                file.write_unsynced()?
+            } else {
+                file.write_new()?
+            };
+            differing.new.push(new);
+            differing.files.push((file, difference));
+        }
+    }
+    Ok(differing)
+}
+
+/// Do work that blocks on the disk.
+pub(crate) async fn in_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
+) -> Result<T, ApplyError> {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done.map_err(ApplyError::Write),
+        Err(error) => Err(ApplyError::Lost(error.to_string())),
+    }
+}

@@ -1,0 +1,59 @@
+//! The disk work that the command of a hook without a guard need not wait for.
+//!
+//! The record says that the command is pending before any file is renamed. So if a power failure undoes a rename, the next start
+//! writes the file again and runs the command.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
+
+use nix::libc::{O_NOFOLLOW, O_PATH};
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
+
+use crate::agent::hook::reconcile::output::{NewFile, WriteError, rename_all, sync_each};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::backup;
+
+/// The rest of a replacement of files. Dropping it does not cancel the syncs.
+pub(crate) struct DeferredWork {
+    /// The replaced files, which stay open because freeing their blocks can take as long as a sync.
+    replaced: Vec<File>,
+    syncing: JoinHandle<Result<(), WriteError>>,
+}
+
+/// Opens the files that a change is about to replace: the record, the old files, and their backups.
+pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
+    let old = new.iter().map(|file| file.old.to_path_buf());
+    let backups = new
+        .iter()
+        .filter_map(|file| backup::locate(plan, &file.dest));
+    let paths = old.chain(backups).chain([plan.state.clone()]);
+
+    let mut options = OpenOptions::new();
+    options.read(true).custom_flags(O_PATH | O_NOFOLLOW);
+    paths.filter_map(|path| options.open(path).ok()).collect()
+}
+
+impl DeferredWork {
+    /// Renames the new files over the old ones, and starts to sync their directories. Blocks on the disk.
+    pub(crate) fn replace(new: &[NewFile], replaced: Vec<File>) -> Result<Self, WriteError> {
+        let mut directories = Vec::new();
+        for file in new {
+            let directory =
+                File::open(file.old.with_file_name(".")).map_err(|error| file.error(error))?;
+            directories.push((file.dest.clone(), directory));
+        }
+
+        rename_all(new)?;
+        Ok(Self {
+            replaced,
+            syncing: spawn_blocking(move || sync_each(directories)),
+        })
+    }
+
+    /// Frees the replaced files, and waits until the new ones are durable.
+    pub(crate) async fn finish(self) -> Result<Result<(), WriteError>, JoinError> {
+        let Self { replaced, syncing } = self;
+        spawn_blocking(move || drop(replaced)).await?;
+        syncing.await
+    }
+}

@@ -1,0 +1,156 @@
+//! The checks of new files: that of each template before its file is in place, and that of the hook with all files in place.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::apply::{ApplyError, Attempt, Change, in_thread};
+use crate::agent::hook::event::state::{Lock, StateError};
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::output::{NewFile, Rendered};
+use crate::agent::hook::reconcile::plan::FilePlan;
+use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
+use crate::agent::hook::shutdown::Stage;
+
+/// The longest wait for another hook of the same service. That hook may in turn be waiting for this one, as a follower.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// The pause between two attempts to take the lock.
+const LOCK_EVERY: Duration = Duration::from_millis(50);
+
+/// The time that a service gets to read its files after another hook's command, which may only have sent a signal.
+const RELOAD_GRACE: Duration = Duration::from_secs(1);
+
+impl Attempt {
+    /// Runs the check of each template that has a new file.
+    pub(crate) async fn check_each(&self, new: &[NewFile]) -> Result<(), ApplyError> {
+        for file in new {
+            let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
+            let Some(FilePlan {
+                check: Some(check),
+                check_dir,
+                ..
+            }) = plan
+            else {
+                continue;
+            };
+
+            let failed = |error| ApplyError::Write(file.error(error));
+            let checked = file.begin_check(check_dir.as_deref()).map_err(failed)?;
+            let spec = Arc::new(self.plan.check_spec(check, &checked.path));
+            let outcome = self.execute(spec).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::Check(file.dest.display().to_string(), outcome));
+            }
+            file.end_check(checked).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the checks of the templates that have no new file, on copies. A new version of the hook may have other checks.
+    pub(crate) async fn check_unchanged(
+        &self,
+        mut files: Vec<Rendered>,
+        change: &Change,
+    ) -> Result<(), ApplyError> {
+        files.retain(|file| {
+            let has_check = self
+                .plan
+                .files
+                .iter()
+                .any(|plan| plan.dest == file.dest && plan.check.is_some());
+            has_check && change.new.iter().all(|new| new.dest != file.dest)
+        });
+
+        let copies: Vec<NewFile> =
+            in_thread(move || files.iter().map(Rendered::write_new).collect()).await?;
+        self.check_each(&copies).await
+    }
+
+    /// Puts the new files in place and runs the hook's check, unless it has passed or no command is due.
+    ///
+    /// A failure restores the old files. So does dropping `change` before [`Attempt::replace`].
+    pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
+        let Some(check) = self.plan.hook_check() else {
+            return Ok(());
+        };
+
+        match &change.installed {
+            Some(installed) if installed.is_intact() => return Ok(()),
+            // The running service may have saved its old settings during the withdrawal.
+            Some(_) => {
+                let reason = "another program has changed a new file after its check";
+                return Err(ApplyError::Postponed(reason.to_owned()));
+            }
+            None => {}
+        }
+
+        let is_command_due = change.needs_command() || self.record.is_command_pending;
+        if !is_command_due {
+            return Ok(());
+        }
+
+        change.service_lock = self.lock_service(&check.words).await?;
+
+        let plan = Arc::clone(&self.plan);
+        let new = std::mem::take(&mut change.new);
+        let (mut installed, new) =
+            in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
+        change.new = new;
+
+        let outcome = self.execute(Arc::new(check)).await;
+        if outcome.is_success() {
+            installed.mark_passed();
+            change.installed = Some(installed);
+            return Ok(());
+        }
+
+        if let Err(error) = in_thread(move || installed.revert()).await {
+            self.log(&format!("the check of the new files {outcome}"));
+            return Err(error);
+        }
+        Err(ApplyError::HookCheck(outcome))
+    }
+
+    /// Waits for other hooks whose check runs the same program, so that they neither check nor load this hook's new files.
+    async fn lock_service(&self, check: &[OsString]) -> Result<Option<Lock>, ApplyError> {
+        let program = digest([find_program(check).as_bytes()]);
+        let path = self
+            .plan
+            .state
+            .with_file_name(format!(".{program:.16}.check"));
+        let deadline = Instant::now() + LOCK_WAIT_MAX;
+
+        let mut has_waited = false;
+        loop {
+            match Lock::take(&path) {
+                Err(StateError::InUse(_)) if *self.stage.borrow() >= Stage::Stopping => {
+                    return Err(ApplyError::Interrupted);
+                }
+                Err(StateError::InUse(_)) if Instant::now() < deadline => {
+                    has_waited = true;
+                    sleep(LOCK_EVERY).await;
+                }
+                Ok(lock) if has_waited => {
+                    sleep(RELOAD_GRACE).await;
+                    return Ok(Some(lock));
+                }
+                taken => return Ok(taken.ok()),
+            }
+        }
+    }
+}
+
+/// Returns the name of the program with which a command begins, without its directory.
+fn find_program(words: &[OsString]) -> &str {
+    let start = match words {
+        [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => line.to_str(),
+        _ => words.first().and_then(|program| program.to_str()),
+    };
+
+    let path = start.and_then(|text| text.split_whitespace().next());
+    path.and_then(|path| path.rsplit('/').next())
+        .unwrap_or_default()
+}

@@ -1,0 +1,166 @@
+//! The cause of a hook's last failure, for the report of its host: the step, its output, and the journal of its units.
+
+use std::collections::BTreeSet;
+
+use super::Guard;
+use crate::agent::hook::reconcile::deploy::apply::ApplyError;
+use crate::agent::hook::schema::turn::ShowOutput;
+use crate::agent::hook::status;
+use crate::agent::journal::read_last_lines;
+use crate::agent::services::to_unit;
+use crate::client::report::read_own_report;
+use crate::fleet::report::{StepFailure, StepOutput, bound_output};
+use crate::fleet::rollout::{ListedHalt, View, matches_service_name};
+
+/// The steps whose failure a service may explain. The others fail before it has seen the files.
+const STEPS_WITH_JOURNAL: [&str; 5] = [
+    "command",
+    "verify",
+    "hold",
+    "return",
+    ListedHalt::OBSERVATION,
+];
+
+/// The state that a guard keeps to explain failures.
+pub(super) struct CauseContext {
+    /// The start of the last change or of the hook, in seconds since 1970. Earlier journal lines are about other files.
+    pub(super) since: u64,
+    /// The keys whose files are in place and have passed.
+    pub(super) passed: Option<View>,
+    /// Whether the last change could not begin because of this host, whatever the keys were.
+    pub(super) is_host_at_fault: bool,
+    /// Whether the present loss of a service is in the report.
+    has_reported_loss: bool,
+}
+
+impl CauseContext {
+    pub(super) fn new() -> Self {
+        Self {
+            since: status::now(),
+            passed: None,
+            is_host_at_fault: false,
+            has_reported_loss: false,
+        }
+    }
+}
+
+impl Guard {
+    /// Reports the cause of an error with the present keys. Call it before a rollback adds its own lines to the journal.
+    pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
+        let (step, text) = error.explain(&self.attempt.output);
+        self.report_failure(step, error.summary(), text).await
+    }
+
+    /// Reports the cause of a failure with the present keys, and returns it.
+    pub(super) async fn report_failure(
+        &self,
+        step: &str,
+        reason: String,
+        text: String,
+    ) -> StepFailure {
+        let mut failure = self.capture_failure(step, reason, text).await;
+        if let Some(prepared) = &self.prepared {
+            failure.index = prepared.index;
+            failure.output.state.clone_from(&prepared.state);
+        }
+
+        self.update(|status| status.failure = Some(failure.clone()));
+        failure
+    }
+
+    /// Reports the journal once the cluster has seen a service go down after this host had passed.
+    pub(super) async fn report_lost_service(&mut self) {
+        let news = self.machine.news();
+        let is_lost = news.is_some_and(|news| news.has_lost_service == Some(true));
+        let was_reported = std::mem::replace(&mut self.cause.has_reported_loss, is_lost);
+        if !is_lost || was_reported {
+            return;
+        }
+        let Some(passed) = &self.cause.passed else {
+            return;
+        };
+
+        let reason = String::from("a service went down after the host had passed");
+        let mut failure = self
+            .capture_failure(ListedHalt::OBSERVATION, reason, String::new())
+            .await;
+        failure.index = passed.index;
+        failure.output.state.clone_from(&passed.state);
+        self.update(|status| status.failure = Some(failure));
+    }
+
+    /// Applies an edited `show-output` to the failure from before a reload, but never widens its audience.
+    pub(super) fn restrict_last_failure(&self) {
+        self.update(|status| {
+            let Some(failure) = &mut status.failure else {
+                return;
+            };
+            match self.attempt.plan.hook.turn.show_output {
+                ShowOutput::Readers => {}
+                ShowOutput::Root => failure.output.is_for_readers = false,
+                ShowOutput::Nobody => failure.output = StepOutput::default(),
+            }
+        });
+    }
+
+    async fn capture_failure(&self, step: &str, reason: String, text: String) -> StepFailure {
+        let plan = &self.attempt.plan;
+        let audience = plan.hook.turn.show_output;
+
+        let mut output = StepOutput::default();
+        if audience != ShowOutput::Nobody {
+            output.is_for_readers = audience == ShowOutput::Readers;
+            output.text = text;
+            if STEPS_WITH_JOURNAL.contains(&step) {
+                output.journal = Box::pin(self.read_journal()).await;
+            }
+            bound_output(&mut output);
+        }
+
+        StepFailure {
+            step: step.to_owned(),
+            reason,
+            time: status::now(),
+            index: 0,
+            api: plan.subject.api,
+            keys: plan
+                .subjects()
+                .into_iter()
+                .map(|subject| subject.key)
+                .collect(),
+            output,
+        }
+    }
+
+    /// Reads the journal of the units that `services` names, directly or through the keys of their announcers.
+    async fn read_journal(&self) -> String {
+        let names = self
+            .attempt
+            .plan
+            .hook
+            .turn
+            .services
+            .as_deref()
+            .unwrap_or_default();
+        if names.is_empty() {
+            return String::new();
+        }
+
+        let report = read_own_report(&self.attempt.client).await;
+        let mut units = Vec::from_iter(names.iter().map(String::as_str));
+        for announcer in report.iter().flat_map(|report| &report.items.services) {
+            let key = announcer.key_or_name();
+            if names
+                .iter()
+                .any(|name| matches_service_name(name, key, None))
+            {
+                units.extend(to_unit(announcer));
+            }
+        }
+
+        let units = units
+            .iter()
+            .map(|unit| unit.trim_end_matches(".service").to_owned());
+        read_last_lines(&BTreeSet::from_iter(units), self.cause.since).await
+    }
+}

@@ -1,0 +1,68 @@
+//! Recording and reporting the changes that other programs make to the hook's files.
+
+use std::sync::Arc;
+
+use super::Guard;
+use crate::agent::hook::reconcile::deploy::apply::in_thread;
+use crate::agent::hook::reconcile::storage::drift::{correct_attributes, list_drift};
+use crate::agent::hook::reconcile::storage::record::Deviation;
+use crate::agent::hook::reconcile::storage::unchecked::has_unchecked_files;
+use crate::agent::hook::status;
+
+impl Guard {
+    /// Looks for drift, and corrects modes and owners. Call it before any action that may write a file, and after it.
+    pub(super) async fn note_drift(&mut self) {
+        self.record_drift().await;
+
+        // A held hook, which has no rendering, leaves all manual changes.
+        if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
+            return;
+        }
+
+        let plan = Arc::clone(&self.attempt.plan);
+        let record = self.attempt.record.clone();
+        if let Err(error) = in_thread(move || correct_attributes(&plan, &record)).await {
+            self.print(&format!("warning: {error}"));
+        }
+    }
+
+    async fn record_drift(&mut self) {
+        let plan = Arc::clone(&self.attempt.plan);
+        let is_due =
+            self.claims.get().is_some() && self.drift.is_outdated(&plan, &self.attempt.record);
+        if !is_due || has_unchecked_files(&plan) {
+            return;
+        }
+
+        let mut detector = std::mem::take(&mut self.drift);
+        let record = self.attempt.record.clone();
+        let inspecting = tokio::task::spawn_blocking(move || {
+            let changes = detector.inspect(&plan, &record, status::now());
+            (detector, changes)
+        });
+        let Ok((detector, changes)) = inspecting.await else {
+            return;
+        };
+        self.drift = detector;
+
+        // Log only edits that stay. A file that is restored gets a line when it is written.
+        for (dest, change) in &changes {
+            let stays = self.attempt.plan.leaves_edits()
+                && matches!(change.deviation, Deviation::Content(_));
+            if stays && self.attempt.record.drift.get(dest) != Some(change) {
+                self.print(&format!(
+                    "warning: {} was changed by another program; leaving it because of `drift: report` (remove it to have it written again)",
+                    dest.display()
+                ));
+            }
+        }
+
+        if changes != self.attempt.record.drift {
+            self.attempt.record.drift = changes;
+            if let Err(error) = self.attempt.save().await {
+                self.print(&format!("warning: {error}"));
+            }
+        }
+        self.update(|status| status.notices.drift = list_drift(&self.attempt.record));
+    }
+}

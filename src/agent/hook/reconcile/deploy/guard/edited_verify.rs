@@ -1,0 +1,172 @@
+//! Trying an edited `verify` against the running service, so that a mistake in it is not blamed on the next change.
+
+use std::time::{Duration, Instant};
+
+use super::Guard;
+use crate::agent::hook::command::Outcome;
+use crate::agent::hook::reconcile::deploy::process::TurnProcess;
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::storage::record::{NO_VERIFY, RenderRecord};
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::status;
+use crate::util::backoff::Backoff;
+
+/// The delays between the tries. The service may only be starting, or be repaired meanwhile.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// A `verify` that has not passed on this host since it was edited.
+pub(super) struct EditedVerify {
+    due: Instant,
+    backoff: Backoff,
+    /// The reason why it has failed with files that had passed.
+    failure: Option<String>,
+}
+
+impl EditedVerify {
+    /// Returns the edit that a starting hook has to try, if there is one.
+    pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
+        // A hook from a key tries its `verify` in a turn.
+        if !plan.is_guarded() || plan.hook.source.is_some() {
+            record.verified = None;
+            return None;
+        }
+
+        // Releases before 0.4.0 have recorded no digest, and an upgrade must run nothing.
+        let present = digest_verify(plan);
+        let is_edited = record
+            .verified
+            .as_ref()
+            .is_some_and(|passed| *passed != present);
+        if !is_edited || plan.verify.is_none() || record.has_never_passed() {
+            record.verified = Some(present);
+            return None;
+        }
+
+        Some(Self {
+            due: Instant::now(),
+            backoff: RETRIES,
+            failure: None,
+        })
+    }
+}
+
+impl Guard {
+    /// Returns the time of the next try. There is none while the files are to change, because the edit may be meant for the new ones.
+    pub(super) fn find_verify_due(&self) -> Option<Instant> {
+        if !self.machine.is_current() || self.is_held {
+            return None;
+        }
+        Some(self.edited_verify.as_ref()?.due)
+    }
+
+    /// Returns the reason why the edited `verify` fails with the last good files.
+    pub(super) fn find_verify_failure(&self) -> Option<&String> {
+        self.edited_verify.as_ref()?.failure.as_ref()
+    }
+
+    /// Runs the edited `verify` once, without the command, and reports the result.
+    pub(super) async fn try_edited_verify(&mut self) {
+        self.update(|status| status.running_since = Some(status::now()));
+        let outcome = self.run_verify().await;
+        self.update(|status| status.running_since = None);
+
+        match outcome {
+            Some(outcome) if outcome.is_success() => {
+                self.print("the edited verify has passed");
+                self.accept_verify().await;
+            }
+            Some(outcome) => self.reject_verify(&outcome).await,
+            None => {}
+        }
+        self.machine.repeat(Instant::now());
+    }
+
+    /// Finds out before a change whether the edited `verify` could confirm its rollback.
+    pub(super) async fn probe_edited_verify(&mut self) {
+        let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
+        if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {
+            return;
+        }
+
+        if self.attempt.probe_service().await == Some(false)
+            && let Some(edited) = &mut self.edited_verify
+        {
+            edited.failure = Some(String::from(
+                "edited verify: fails with the last good files",
+            ));
+        }
+    }
+
+    /// Records that `verify` has passed.
+    pub(super) async fn accept_verify(&mut self) {
+        if self.edited_verify.take().is_some() {
+            self.attempt.record.verified = Some(digest_verify(&self.attempt.plan));
+            // Ignore an error, because `verify` then only runs again at the next start.
+            let _ = self.attempt.save().await;
+        }
+    }
+
+    async fn reject_verify(&mut self, outcome: &Outcome) {
+        let reason = format!("edited verify: {}", outcome.summary());
+        self.report_failure("verify", reason.clone(), self.attempt.output.take())
+            .await;
+        self.update(|status| status.fail(reason.clone(), status::now()));
+
+        if self.find_verify_failure() != Some(&reason) {
+            self.print(&format!(
+                "the edited verify {outcome}; nothing was restarted; correct the hook file, or repair the service"
+            ));
+        }
+        if let Some(edited) = &mut self.edited_verify {
+            edited.failure = Some(reason);
+            edited.due = Instant::now() + edited.backoff.next_delay();
+        }
+    }
+
+    /// Returns the result of one run, or none if a stop of the hook or a change of its files has ended the run.
+    async fn run_verify(&mut self) -> Option<Outcome> {
+        self.attempt.refresh_context();
+        let verify = self.attempt.plan.verify.as_ref()?;
+        let mut process = TurnProcess::start(&self.attempt, verify);
+        let started = Instant::now();
+
+        loop {
+            if let Some(outcome) = process.wait(Stage::Running).await {
+                return Some(outcome);
+            }
+            if verify
+                .timeout
+                .is_some_and(|limit| started.elapsed() >= limit)
+            {
+                process.time_out();
+            }
+
+            let is_stopping = *self.attempt.stage.borrow() >= Stage::Stopping;
+            if is_stopping || self.has_newer_rendering() {
+                process.terminate().await;
+                return None;
+            }
+        }
+    }
+
+    fn has_newer_rendering(&self) -> bool {
+        let to_digest = |prepared: &Prepared| prepared.digest.clone();
+        let present = self.turn.deferred.as_ref().or(self.prepared.as_ref());
+        self.targets.borrow().as_ref().map(to_digest) != present.map(to_digest)
+    }
+}
+
+/// Returns the digest of `verify`, with the environment and the user that it runs with.
+fn digest_verify(plan: &StatePlan) -> String {
+    let Some(words) = &plan.hook.verify else {
+        return NO_VERIFY.to_owned();
+    };
+
+    let variables = plan.hook.environment.iter();
+    let mut parts = words.clone();
+    parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
+    parts.extend(plan.spec.user.iter().map(|user| user.name.clone()));
+    digest(parts.iter().map(String::as_bytes))
+}

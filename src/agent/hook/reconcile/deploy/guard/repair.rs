@@ -1,0 +1,105 @@
+//! Putting the last good files back without a turn.
+
+use super::Guard;
+use crate::agent::hook::reconcile::deploy::apply::ApplyError;
+use crate::agent::rollout::Status;
+use crate::fleet::rollout::Obstacle;
+
+impl Guard {
+    /// Restores files that are lost or changed while the hook cannot apply its keys.
+    pub(super) async fn repair(&mut self) {
+        if self.is_held {
+            return self.replace_lost_files().await;
+        }
+        if self.is_unchecked
+            && self.machine.news().is_some()
+            && matches!(
+                self.machine.status(),
+                Status::Waiting(_) | Status::RolledBack(_)
+            )
+            && self.claims.get().is_some()
+            && !self.attempt.record.has_never_passed()
+            && !self.attempt.record.is_command_pending
+            && self.attempt.plan.signature_of_files().contains(&None)
+        {
+            if let Err(error) = self.revive().await {
+                self.print(&format!("warning: {error}"));
+            }
+            self.is_unchecked = false;
+        }
+        self.keep_good_files().await;
+    }
+
+    /// Restores lost files, as in `/run` after a boot. The command runs at once if the service is down, and else in a turn.
+    async fn revive(&mut self) -> Result<(), ApplyError> {
+        let is_restored = match self.prepared.clone() {
+            Some(prepared) if !self.attempt.plan.rolls_back => {
+                self.attempt.rewrite(prepared).await?
+            }
+            _ if self.attempt.lacks_good_files().await => {
+                self.attempt.restore().await.map(|()| true)?
+            }
+            Some(_) | None => false,
+        };
+        if !is_restored {
+            return Ok(());
+        }
+        self.owes_command = true;
+        let was_lost_at_start = std::mem::take(&mut self.began_without_files);
+        let is_down = match self.attempt.probe_service().await {
+            Some(passes) => !passes,
+            None => was_lost_at_start && !self.has_announced_service().await,
+        };
+        if is_down && !self.machine.is_drained() {
+            self.begin();
+            let result = self.attempt.restart(&self.to_terms()).await;
+            self.update(|status| status.running_since = None);
+            result?;
+            self.owes_command = false;
+            self.observe().await;
+        }
+        Ok(())
+    }
+
+    /// Puts the last good files back if they are changed or lost while the wanted state has failed.
+    async fn keep_good_files(&mut self) {
+        let has_failed = matches!(
+            self.machine.status(),
+            Status::RolledBack(_) | Status::Waiting(Obstacle::Halted { .. })
+        );
+        if !has_failed
+            || !std::mem::take(&mut self.is_unchecked)
+            || !self.attempt.plan.rolls_back
+            || self.claims.get().is_none()
+            || self.find_intact().is_some()
+            || !self.attempt.lacks_good_files().await
+        {
+            return;
+        }
+        if self.registration.is_none() {
+            self.machine.repair_rollback();
+        } else if let Err(error) = self.attempt.restore().await {
+            // The command needs a turn, which no host gets for a halted state.
+            self.print(&format!("warning: {error}"));
+        }
+    }
+
+    /// Puts the last good files of a held hook back if one is lost, as in `/run` by a reboot. Like a new host, it needs no turn.
+    async fn replace_lost_files(&mut self) {
+        if !std::mem::take(&mut self.is_unchecked)
+            || !self.attempt.plan.rolls_back
+            || self.claims.get().is_none()
+            || matches!(self.machine.status(), Status::Failed(_))
+            || !self.attempt.plan.signature_of_files().contains(&None)
+            || !self.attempt.lacks_good_files().await
+        {
+            return;
+        }
+        self.begin();
+        let result = self.attempt.roll_back(&self.to_terms()).await;
+        if let Err(error) = result.and(self.attempt.save().await) {
+            self.fail(&error);
+        }
+        self.update(|status| status.running_since = None);
+    }
+}

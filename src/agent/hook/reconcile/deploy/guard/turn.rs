@@ -1,0 +1,407 @@
+//! The parts of a hook with `rollout`: its steps and its watch, and what it must know before a turn.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::time::{sleep_until, timeout};
+
+use super::Guard;
+use crate::agent::hook::reconcile::deploy::activate::TrialTerms;
+use crate::agent::hook::reconcile::deploy::apply::ApplyError;
+use crate::agent::hook::reconcile::keys::rewind::read_past;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::prepare::{
+    Prepared, SourceCheck, look_up_host, prepare,
+};
+use crate::agent::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
+use crate::agent::rollout::Status;
+use crate::agent::services::{
+    list_announced, list_reported, read_complete_report, warn_of_unknown_names,
+};
+use crate::client::Fault;
+use crate::fleet::report::StepFailure;
+use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
+
+/// The longest wait for a response that delays a rollback.
+const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest wait for news. A member responds after 30 s.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// The shortest time between two watches without news.
+const WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The hold without `healthy-for`, until one host has passed with the same files.
+const DEFAULT_HOLD: Duration = Duration::from_secs(10);
+
+/// The time for which a service that was found down counts as down.
+const SURVEY_LIFETIME: Duration = Duration::from_secs(2);
+
+/// The service of a hook that has never passed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ServiceLiveness {
+    #[default]
+    Down,
+    /// It may be running, so it needs a turn.
+    Unknown,
+    /// It runs without the hook's files, so a rollback removes them.
+    Live,
+}
+
+/// The state that a guard keeps for its rollout.
+#[derive(Default)]
+pub(super) struct TurnContext {
+    pub(super) sources: SourceCheck,
+    pub(super) liveness: ServiceLiveness,
+    surveyed_at: Option<Instant>,
+    /// The services in the step that has just reported the host as up to date.
+    pub(super) reported_services: Option<Vec<String>>,
+    /// The step at which the last change has failed, and its output.
+    pub(super) failure: Option<StepFailure>,
+    /// Whether `verify` failed already before the last change, on a host that had lost some of its services.
+    was_failing: Option<bool>,
+    /// The halted rendering, while a new host applies the last state that passed instead.
+    pub(super) deferred: Option<Prepared>,
+    /// Whether that state could not be read.
+    pub(super) lacks_last_good: bool,
+}
+
+impl TurnContext {
+    /// Creates it for a hook that may report a failure before its first rendering.
+    pub(super) fn new(plan: &StatePlan) -> Self {
+        Self {
+            sources: plan
+                .at_once
+                .map(|_| SourceCheck::run(plan, 0, 0))
+                .unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+}
+
+impl Guard {
+    pub(super) fn to_facts(&self) -> HookFacts {
+        HookFacts {
+            keys: self
+                .attempt
+                .plan
+                .watched_subjects()
+                .into_iter()
+                .map(|one| one.key)
+                .collect(),
+            source_keys: self.attempt.plan.hook.list_source_keys(),
+            file: self.turn.sources.digest.clone(),
+            confirmed: if self.turn.deferred.is_some() {
+                0
+            } else {
+                self.turn.sources.confirmed
+            },
+            has_never_passed: self.attempt.record.has_never_passed(),
+            affected: self.attempt.plan.hook.turn.services.clone(),
+            ..HookFacts::default()
+        }
+    }
+
+    /// Returns the terms of a rollback, which has no hold.
+    pub(super) fn to_terms(&self) -> TrialTerms {
+        let has_rule = self.machine.news().is_some();
+        let present = self.turn.deferred.as_ref().or(self.prepared.as_ref());
+        let present = present.filter(|_| has_rule || self.registration.is_none());
+        TrialTerms {
+            is_rollback: true,
+            granted: self
+                .machine
+                .news()
+                .and_then(|news| news.terms.clone())
+                .unwrap_or_default(),
+            proven: self.machine.news().and_then(|news| news.proven.clone()),
+            undoes_change: false,
+            skips_verify: self.find_verify_failure().is_some(),
+            confirmation: None,
+            hold: Duration::ZERO,
+            is_exclusive: has_rule,
+            renderings: present.map(|one| (self.targets.clone(), one.digest.clone())),
+        }
+    }
+
+    /// Notes the services that must return after a change, and returns its terms.
+    pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
+        self.probe_edited_verify().await;
+        let terms = self.to_terms();
+
+        let mut default_hold = Duration::ZERO;
+        if let Some(skips_hold) = self.machine.news().map(|news| news.skips_hold) {
+            let must_withdraw =
+                self.attempt.plan.withholds() && !terms.granted.replaceable.is_empty();
+            self.note_services(must_withdraw).await?;
+
+            let can_relapse =
+                self.attempt.plan.verify.is_some() || !self.attempt.record.services.is_empty();
+            if can_relapse && !skips_hold {
+                default_hold = DEFAULT_HOLD;
+            }
+        }
+
+        // Keep the result from before the first attempt, which may itself have broken the service.
+        if !self.attempt.record.is_command_pending {
+            self.turn.was_failing = if terms.granted.is_degraded {
+                self.attempt.probe_service().await.map(|passes| !passes)
+            } else {
+                None
+            };
+        }
+
+        let group = self
+            .registration
+            .as_ref()
+            .map(|registration| registration.group.clone());
+        Ok(TrialTerms {
+            is_rollback: false,
+            skips_verify: false,
+            hold: self.attempt.plan.hook.healthy_for.unwrap_or(default_hold),
+            confirmation: group.zip(self.machine.to_confirmation()),
+            ..terms
+        })
+    }
+
+    /// Adds the affected services that are announced now to those that an unfinished change owes.
+    async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
+        let plan = &self.attempt.plan;
+        let report = match read_complete_report(&self.attempt.client).await {
+            Ok(report) => report,
+            Err(error) if must_withdraw && error.kind() == ErrorKind::NotConnected => {
+                return Err(ApplyError::Postponed(format!(
+                    "cannot withdraw the services without the etcd of this host ({error}); start it, or set `withdraw: false`"
+                )));
+            }
+            Err(error) => {
+                if !plan.named_services().is_empty() {
+                    self.print(&format!(
+                        "warning: cannot withdraw the services, or wait for their return: {error}"
+                    ));
+                }
+                return Ok(());
+            }
+        };
+
+        let announcers = &report.items.services;
+        let warnings = warn_of_unknown_names(&plan.list_expected_services(), announcers).await;
+        for warning in &warnings {
+            self.print(&format!("warning: {warning}"));
+        }
+        // Show them in `doctor` too, because a misspelt name leaves an announced service unprotected.
+        if !announcers.is_empty() {
+            self.update(|status| status.unknown_services = warnings);
+        }
+
+        let services = &mut self.attempt.record.services;
+        services.extend(list_reported(&report));
+        services
+            .retain(|service| service.is_affected(plan.hook.turn.services.as_deref(), announcers));
+        services.sort();
+        services.dedup();
+        Ok(())
+    }
+
+    /// Returns whether this host announces a service that the hook affects.
+    pub(super) async fn has_announced_service(&self) -> bool {
+        let Ok(report) = read_complete_report(&self.attempt.client).await else {
+            return false;
+        };
+
+        let names = self.attempt.plan.hook.turn.services.as_deref();
+        list_reported(&report)
+            .iter()
+            .any(|service| service.is_affected(names, &report.items.services))
+    }
+
+    /// Returns whether a first run must look at its service before it asks.
+    pub(super) fn needs_survey(&self) -> bool {
+        self.attempt.record.has_never_passed()
+            && !self.attempt.record.is_command_pending
+            && self.turn.liveness == ServiceLiveness::Down
+            && self
+                .turn
+                .surveyed_at
+                .is_none_or(|at| at.elapsed() > SURVEY_LIFETIME)
+    }
+
+    /// Finds out whether the service is live. Below cluster version 5, a first run needs no turn in any case.
+    pub(super) async fn survey(&mut self) {
+        let attempt = &self.attempt;
+        let has_rule = self.machine.news().is_some()
+            || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(own)) if !own.has_rule);
+        if has_rule {
+            let passes = attempt.probe_service().await;
+            if passes == Some(true) || self.has_announced_service().await {
+                self.turn.liveness = ServiceLiveness::Live;
+            } else if attempt.record.had_other_key
+                || attempt.plan.is_from_change
+                || passes.is_none() && attempt.plan.verify.is_some()
+            {
+                self.turn.liveness = ServiceLiveness::Unknown;
+            }
+            self.observe().await;
+        }
+        self.turn.surveyed_at = Some(Instant::now());
+    }
+
+    /// Waits for news; none if the watch has failed. Never returns below cluster version 5.
+    pub(super) async fn watch_turn(&self) -> Option<TurnNews> {
+        let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
+        else {
+            return std::future::pending().await;
+        };
+
+        // Keep the digest out of the URL, where a proxy may log it.
+        let known = &TurnNews {
+            proven: None,
+            ..known.clone()
+        };
+        loop {
+            let earliest = Instant::now() + WATCH_PAUSE;
+            let watching = self
+                .attempt
+                .client
+                .watch_turn(Some(&registration.group), known);
+            let news = timeout(WATCH_TIMEOUT, watching)
+                .await
+                .ok()
+                .and_then(Result::ok);
+            if news.as_ref().is_some_and(|news| news.differs_from(known)) {
+                return news;
+            }
+            sleep_until(earliest.into()).await;
+            news?;
+        }
+    }
+
+    /// Sends a step, with the details that the machine does not have.
+    pub(super) async fn take_step(&mut self, mut request: Request) {
+        let facts = request.hook.get_or_insert_default();
+        let is_ask = matches!(request.step, RolloutStep::Ask { .. });
+        match &request.step {
+            // The report of this host reaches the members later.
+            RolloutStep::Ask { .. } => {
+                let services = list_announced(&self.attempt.client).await;
+                facts.services = services.into_iter().map(|one| one.key).collect();
+            }
+            RolloutStep::Failed { .. } => self.describe_failure(facts),
+            RolloutStep::Applied { view }
+                if self.find_verify_failure().is_some() && self.machine.news().is_some() =>
+            {
+                request.step = RolloutStep::Unable {
+                    view: view.clone(),
+                    reason: String::from("its edited verify fails; correct its hook file"),
+                };
+            }
+            RolloutStep::Applied { view }
+                if self.turn.sources.is_outdated
+                    && !facts.has_held
+                    && self.machine.news().is_some() =>
+            {
+                request.step = RolloutStep::Unable {
+                    view: view.clone(),
+                    reason: String::from(
+                        "its edited hook file is not in effect; run etcdctl hook check there",
+                    ),
+                };
+            }
+            RolloutStep::Applied { .. } => {
+                // Do not wait for a starting daemon, because this step is repeated.
+                if let Some(services) = self.list_own_services().await {
+                    facts.services = services;
+                }
+                self.turn.reported_services = Some(facts.services.clone());
+            }
+            RolloutStep::Unable { .. } | RolloutStep::Leave => {}
+        }
+        self.send(&request).await;
+        if is_ask
+            && matches!(
+                self.machine.status(),
+                Status::Waiting(Obstacle::Halted { .. })
+            )
+        {
+            Box::pin(self.fall_back()).await;
+        }
+    }
+
+    /// Adds the details of the last failure to a step.
+    fn describe_failure(&self, facts: &mut HookFacts) {
+        // A restarted hook no longer has them, so the cluster keeps those that it was sent before.
+        if let Some(failure) = &self.turn.failure {
+            facts.failed_step.clone_from(&failure.step);
+            facts.was_failing = self.turn.was_failing;
+            facts.step_output = Some(failure.output.clone());
+        }
+    }
+
+    async fn send(&mut self, request: &Request) {
+        let limit = if request.is_urgent() {
+            URGENT_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let client = &self.attempt.client;
+        let response = match &self.registration {
+            Some(Registration { group, .. }) => {
+                match timeout(limit, client.send_step(group, request)).await {
+                    Ok(response) => response.map_err(|error| {
+                        if error.fault() == Fault::Refused {
+                            self.machine.doubt_report();
+                        }
+                        error.to_string()
+                    }),
+                    Err(_) => Err(String::from(
+                        "the cluster does not respond; it may have no quorum",
+                    )),
+                }
+            }
+            None => Err(String::from("the hook has no `rollout`")),
+        };
+        if response.is_err() {
+            client.reload_credentials();
+        }
+        self.machine.responded(response, Instant::now());
+    }
+
+    /// Makes the last state that passed the target of a new host whose present state is halted.
+    async fn fall_back(&mut self) {
+        self.turn.lacks_last_good = false;
+        if let Some(present) = self.turn.deferred.take() {
+            self.prepared = Some(present);
+            // The earlier state is halted too by now.
+            tokio::time::sleep(WATCH_PAUSE).await;
+            return self.observe().await;
+        }
+        let good = self.machine.news().and_then(|news| news.last_good.clone());
+        let (plan, client) = (&self.attempt.plan, &self.attempt.client);
+        // A command without templates would read the halted keys itself.
+        let Some(good) = good.filter(|_| plan.has_templates() && self.claims.get().is_some())
+        else {
+            return;
+        };
+        let Some(tree) = read_past(client, &plan.watched_subjects(), &good).await else {
+            self.turn.lacks_last_good = true;
+            return;
+        };
+        if plan.is_outdated_in(&tree) {
+            self.turn.lacks_last_good = true;
+            return;
+        }
+
+        // The rendering reports its error.
+        let _ = look_up_host(plan, &tree, client).await;
+        let prepared = prepare(Arc::clone(plan), Arc::new(tree), Ok(())).await;
+        if prepared.files.is_ok() && prepared.hold.is_none() {
+            self.print(&format!(
+                "the present state is halted; applying that of index {}",
+                good.index
+            ));
+            self.turn.deferred = self.prepared.replace(prepared);
+            self.observe().await;
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! Collects what a turn decides from: the report of this host, the units of its services, and the state of the cluster.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jiff::Timestamp;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::agent::rollout::turn::{
+    Announcement, AwaitedFollower, Observation, ServiceStatus, StopRequest, UnitProgress,
+};
+use crate::agent::services::{LocalService, has_queued_announcer, is_incomplete, is_only_drained};
+use crate::agent::unit::UnitState;
+use crate::client::report::read_own_report;
+use crate::client::{Client, Fault};
+use crate::fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN};
+
+/// The pause between two linearizable reads, and the time after which one shows an outage.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two queries of a unit whose announcer has not changed its state.
+const UNIT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The source of one turn's observations. Without affected services, it sends no requests.
+pub(crate) struct Observer {
+    client: Arc<Client>,
+    services: Vec<LocalService>,
+    /// The units by the names of the services. They are noted just before the command.
+    units: BTreeMap<String, UnitHistory>,
+    cluster: watch::Sender<ClusterState>,
+    _probing: JoinSet<()>,
+}
+
+#[derive(Clone, Default)]
+struct ClusterState {
+    is_down: bool,
+    taken_over: Vec<String>,
+}
+
+/// The states of a service's unit that matter for judging its present one.
+#[derive(Default)]
+struct UnitHistory {
+    /// The unit's name, and its state before the command. It is none if the unit is not known.
+    before: Option<(String, UnitState)>,
+    /// The first state after the command that shows a start.
+    started: Option<UnitState>,
+    /// The time of the last query, and the announcer's state then.
+    queried: Option<(Instant, Announcement)>,
+    progress: UnitProgress,
+}
+
+impl Observer {
+    pub(crate) fn start(client: &Arc<Client>, services: &[LocalService]) -> Self {
+        let cluster = watch::Sender::new(ClusterState::default());
+        let mut probing = JoinSet::new();
+        if !services.is_empty() {
+            probing.spawn_local(keep_probing(Arc::clone(client), cluster.clone()));
+        }
+
+        Self {
+            client: Arc::clone(client),
+            services: services.to_vec(),
+            units: BTreeMap::new(),
+            cluster,
+            _probing: probing,
+        }
+    }
+
+    /// Returns the statuses of this host's announcers, as far as they can be read.
+    pub(crate) async fn read_announcers(&self) -> Vec<Item> {
+        if self.services.is_empty() {
+            return Vec::new();
+        }
+
+        let report = read_own_report(&self.client).await;
+        report
+            .map(|report| report.items.services)
+            .unwrap_or_default()
+    }
+
+    /// Records the state of the units, with which later states are compared.
+    pub(crate) async fn note_units(&mut self) {
+        let announcers = self.read_announcers().await;
+
+        for service in &self.services {
+            let history = UnitHistory {
+                before: query_unit(service, &announcers).await,
+                ..UnitHistory::default()
+            };
+            self.units.insert(service.name.clone(), history);
+        }
+    }
+
+    /// Finds out at once whether the cluster responds.
+    pub(crate) async fn probe_cluster(&self) {
+        if !self.services.is_empty() {
+            probe(&self.client, &self.cluster).await;
+        }
+    }
+
+    /// Returns the present state. Units are only judged after the command, which may start and stop them as it likes.
+    pub(crate) async fn observe(&mut self, is_after_command: bool) -> Observation {
+        let mut observed = Observation::default();
+        if self.services.is_empty() {
+            return observed;
+        }
+
+        let report = read_own_report(&self.client).await;
+        let cluster = self.cluster.borrow().clone();
+        observed.is_cluster_down = cluster.is_down;
+        observed.is_daemon_down = match &report {
+            Ok(report) => is_incomplete(report, Timestamp::now()),
+            Err(error) => error.kind() == ErrorKind::NotConnected,
+        };
+
+        for service in &self.services {
+            let mut status = match &report {
+                Ok(report) => find_status(service, &report.items.services),
+                Err(error) => ServiceStatus {
+                    announcement: Announcement::Absent(format!("unknown ({error})")),
+                    ..ServiceStatus::default()
+                },
+            };
+
+            status.is_taken_over = service.is_among(&cluster.taken_over);
+            if is_after_command && let Some(unit) = self.units.get_mut(&service.name) {
+                unit.refresh(&status).await;
+                status.unit = unit.progress;
+            }
+            observed.services.insert(service.name.clone(), status);
+        }
+        observed
+    }
+}
+
+impl UnitHistory {
+    async fn refresh(&mut self, status: &ServiceStatus) {
+        if let Some((time, announcement)) = &self.queried
+            && time.elapsed() < UNIT_INTERVAL
+            && *announcement == status.announcement
+        {
+            return;
+        }
+
+        if let Some((name, before)) = self.before.clone() {
+            if let Some(state) = UnitState::query(&name).await {
+                self.progress = self.rate(&before, &state);
+            }
+        } else if status.announcement == Announcement::NotRunning && has_queued_announcer().await {
+            self.progress = UnitProgress::Starting;
+        } else {
+            self.progress = UnitProgress::Unknown;
+        }
+        self.queried = Some((Instant::now(), status.announcement.clone()));
+    }
+
+    fn rate(&mut self, before: &UnitState, state: &UnitState) -> UnitProgress {
+        if self.started.is_none() && state.has_started_since(before) {
+            self.started = Some(state.clone());
+        }
+
+        if let Some(started) = &self.started
+            && (state.is_stopped() || state.has_failed() || state.has_started_since(started))
+        {
+            UnitProgress::Died
+        } else if state.is_stopped() && state.has_failed() {
+            UnitProgress::Failed
+        } else if state.is_stopped() {
+            UnitProgress::Stopped
+        } else if state.is_starting() || state.has_failed() {
+            // A command may end the process, and leave its start to `Restart=`.
+            UnitProgress::Starting
+        } else {
+            UnitProgress::Running
+        }
+    }
+}
+
+/// Returns the name and the state of a service's unit.
+async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(String, UnitState)> {
+    if let Some(unit) = service.find_unit(announcers) {
+        return Some((unit.to_owned(), UnitState::query(unit).await?));
+    }
+
+    // Announcers up to 0.3.0 do not report their unit, but the packaged one puts its name into the key.
+    service
+        .select(announcers)
+        .find(|item| item.announcer.is_none())?;
+    let (name, _) = service.key.strip_prefix("/services/")?.split_once('/')?;
+    let announcer = UnitState::query(&format!("etcd-announce@{name}")).await?;
+    if !announcer.is_active() {
+        return None;
+    }
+    Some((name.to_owned(), UnitState::query(name).await?))
+}
+
+fn find_status(service: &LocalService, announcers: &[Item]) -> ServiceStatus {
+    let statuses = service.select(announcers).map(to_status);
+    statuses
+        .max_by_key(|status| (status.announcement.clone(), status.is_settling))
+        .unwrap_or_default()
+}
+
+fn to_status(item: &Item) -> ServiceStatus {
+    let facts = item.announcer.clone().unwrap_or_default();
+    let announcement = match item.state.as_str() {
+        NOT_RUNNING => Announcement::NotRunning,
+        STOPPING => Announcement::Stopping,
+        ANNOUNCED => Announcement::Announced,
+        CUT_OFF | UNKNOWN => Announcement::Disconnected,
+        _ if is_only_drained(item) => Announcement::Drained,
+        _ => Announcement::Absent(item.describe()),
+    };
+
+    // The next checks either pass or withdraw such a service.
+    let is_suspect = announcement == Announcement::Announced && facts.has_failed_check;
+    let mut status = ServiceStatus {
+        announcement,
+        is_settling: item.is_settling || is_suspect,
+        run: item.announcer.as_ref().map(|facts| facts.run.clone()),
+        stop: match facts.stop {
+            Some(StopCause::Requested) => Some(StopRequest::Stop),
+            Some(StopCause::Restart | StopCause::Shutdown) => Some(StopRequest::Restart),
+            Some(StopCause::Other) | None => None,
+        },
+        ..ServiceStatus::default()
+    };
+
+    if item.is_settling {
+        status.follower = facts.waits_for.map(|follower| AwaitedFollower {
+            name: format!("the hook {} on {}", follower.hook, follower.host),
+            is_failing: follower.is_failing,
+        });
+    }
+    status
+}
+
+async fn keep_probing(client: Arc<Client>, cluster: watch::Sender<ClusterState>) {
+    loop {
+        probe(&client, &cluster).await;
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+async fn probe(client: &Client, cluster: &watch::Sender<ClusterState>) {
+    let response = timeout(PROBE_TIMEOUT, Box::pin(client.fetch_own_records())).await;
+
+    cluster.send_modify(|state| match response {
+        Ok(Ok(records)) => {
+            state.is_down = false;
+            state.taken_over = records.taken_over;
+        }
+        Ok(Err(error)) => state.is_down = error.fault() == Fault::Unavailable,
+        Err(_) => state.is_down = true,
+    });
+}

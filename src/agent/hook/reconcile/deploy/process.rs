@@ -1,0 +1,91 @@
+//! The command and the runs of `verify` in one turn. They have no timeout of their own, because the turn's clock can pause.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::apply::Attempt;
+use crate::agent::hook::command::{self, CommandSpec, Outcome};
+use crate::agent::hook::shutdown::Stage;
+
+/// The time between two decisions of a turn.
+const TICK: Duration = Duration::from_millis(50);
+
+/// The one process that a turn runs at a time.
+pub(crate) struct TurnProcess {
+    task: JoinSet<Outcome>,
+    /// A stage of its own, which terminates the process without a shutdown of the hook.
+    stage: watch::Sender<Stage>,
+    /// The configured timeout, for the outcome.
+    limit: Duration,
+    is_timed_out: bool,
+}
+
+impl TurnProcess {
+    pub(crate) fn idle() -> Self {
+        Self {
+            task: JoinSet::new(),
+            stage: watch::Sender::new(Stage::Running),
+            limit: Duration::ZERO,
+            is_timed_out: false,
+        }
+    }
+
+    pub(crate) fn start(attempt: &Attempt, spec: &CommandSpec) -> Self {
+        let mut process = Self::idle();
+        process.limit = spec.timeout.unwrap_or_default();
+
+        let unlimited = Arc::new(CommandSpec {
+            timeout: None,
+            ..spec.clone()
+        });
+        process.task.spawn_local(command::run(
+            unlimited,
+            attempt.begin_input(),
+            process.stage.subscribe(),
+        ));
+        process
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        !self.task.is_empty()
+    }
+
+    pub(crate) fn time_out(&mut self) {
+        self.is_timed_out = true;
+        self.raise(Stage::Terminating);
+    }
+
+    /// Waits for one tick, or returns the outcome as soon as the process ends. `shutdown` is the stage of the hook.
+    pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
+        if !self.is_running() {
+            sleep(TICK).await;
+            return None;
+        }
+
+        self.raise(shutdown);
+        match timeout(TICK, self.task.join_next()).await.ok()?? {
+            Ok(Outcome::Stopped) if self.is_timed_out => Some(Outcome::TimedOut(self.limit)),
+            Ok(outcome) => Some(outcome),
+            Err(error) => Some(Outcome::NotStarted {
+                found: true,
+                cause: error.to_string(),
+            }),
+        }
+    }
+
+    /// Terminates the process if it runs, and waits for its end.
+    pub(crate) async fn terminate(&mut self) {
+        self.raise(Stage::Terminating);
+        self.task.join_next().await;
+    }
+
+    fn raise(&self, stage: Stage) {
+        if stage > *self.stage.borrow() {
+            self.stage.send_replace(stage);
+        }
+    }
+}

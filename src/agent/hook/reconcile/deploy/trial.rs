@@ -1,0 +1,406 @@
+//! The steps of a hook by state on its host: trying a state, and the way back to the last good files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::activate::TrialTerms;
+use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
+use crate::agent::hook::environment::hook_variables;
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::output::{Rendered, open_file, replace_all};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::storage::drift::is_left_alone;
+use crate::agent::hook::reconcile::storage::good::FileSet;
+use crate::agent::hook::reconcile::storage::unchecked::{has_unchecked_files, restore_old_files};
+use crate::agent::hook::reconcile::versions::UntriedSteps;
+
+/// The files on disk, compared with a state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Comparison {
+    /// Whether they are those of the state, and have passed.
+    pub(crate) is_current: bool,
+    /// Whether no state has passed yet, and there is no file.
+    pub(crate) is_new: bool,
+    /// Whether there are last good files, and they are not those of the state.
+    pub(crate) can_roll_back: bool,
+    /// Whether a rollback would remove all files.
+    pub(crate) can_remove: bool,
+}
+
+impl Attempt {
+    /// Compares the host with a state. A file that cannot be read counts as different; trying the state then names the error.
+    pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
+        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
+        let (files, tree) = (prepared.files.clone().ok(), prepared.tree.clone());
+        let unsaved = self.recovery.unsaved.clone();
+        let comparing = in_thread(move || {
+            let needs_no_write =
+                |file: &Rendered| file.is_in_place() || is_left_alone(&plan, &record, file);
+            let is_same = files
+                .as_ref()
+                .is_some_and(|files| files.iter().all(needs_no_write))
+                && !has_unchecked_files(&plan);
+
+            let digests: BTreeMap<_, _> = files
+                .iter()
+                .flatten()
+                .map(|file| (file.dest.clone(), digest([file.content.as_bytes()])))
+                .collect();
+            let good = unsaved.or_else(|| {
+                plan.rolls_back
+                    .then(|| FileSet::load(&plan, &record).ok())?
+            });
+
+            // The previous version is a way back also if it has the same files, or none of these.
+            let has_previous = good.is_some() && plan.find_previous(&record).is_some();
+            let mut dests = plan.files.iter().map(|file| &file.dest);
+            Ok(Comparison {
+                is_current: is_same
+                    && plan.find_untried_steps(&record) == UntriedSteps::None
+                    && !record.is_command_pending
+                    && (plan.has_templates() || tree == record.tree),
+                is_new: record.index == 0 && dests.all(|dest| dest.symlink_metadata().is_err()),
+                can_remove: good.as_ref().is_some_and(FileSet::is_empty),
+                can_roll_back: has_previous
+                    || good.is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
+            })
+        });
+        comparing.await.unwrap_or_default()
+    }
+
+    /// Records a state that the files already have, and corrects their modes and owners. Runs no command.
+    pub(crate) async fn adopt(&mut self, prepared: Prepared) -> Result<(), ApplyError> {
+        self.refresh_context();
+        let state = prepared.state.clone();
+        let mut change = self.write_and_check(prepared).await?;
+        if change.needs_command() {
+            // Another program was quicker; the next comparison sees that.
+            return Ok(());
+        }
+        self.replace(&mut change).await?;
+        let files = self.capture(&change, &state).await?;
+        self.pass(change, files).await
+    }
+
+    /// Replaces the files, and runs the command and `verify`; a guarded hook does so even if no file differs. Returns whether
+    /// there was anything to do. After an error, the command is pending in the record if a file may have changed.
+    pub(crate) async fn try_state(
+        &mut self,
+        prepared: Prepared,
+        terms: &TrialTerms,
+    ) -> Result<bool, ApplyError> {
+        let (tried, holding) = (
+            self.plan.digest_try(&prepared.digest),
+            self.record.holding.take(),
+        );
+        let state = prepared.state.clone();
+        self.recovery.proven = None;
+        self.save_good_files().await?;
+
+        let mut change = self.check_version(prepared).await?;
+        let untried = self.plan.find_untried_steps(&self.record);
+        if untried == UntriedSteps::Checks
+            && !change.needs_command()
+            && !self.record.is_command_pending
+        {
+            Box::pin(self.try_checks(change, &state, terms)).await?;
+            return Ok(true);
+        }
+
+        let has_run = holding.as_ref() == Some(&tried) && change.new.is_empty();
+        if self.plan.rolls_back {
+            let mut good = self.load_good_files().await?;
+            good.keep_proven(terms.proven.as_deref(), &change.digests);
+            let plan = Arc::clone(&self.plan);
+            in_thread(move || good.save(&plan)).await?;
+
+            if !self.record.is_command_pending {
+                self.recovery.replaced = change
+                    .new
+                    .iter()
+                    .flat_map(|file| open_file(&file.old))
+                    .collect();
+            }
+        }
+
+        // Check before the withdrawal, so that bad files take no service out.
+        change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
+        Box::pin(self.check_together(&mut change)).await?;
+
+        // Do not restart a service that has outlived a stop of the hook. The command may have caused that stop, as by a reboot.
+        let is_resumed =
+            has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
+        let mut activation = self.withdraw(terms, is_resumed).await?;
+
+        self.recovery.has_run_rollback = false;
+        self.replace(&mut change).await?;
+        activation.service_lock = change.service_lock.take();
+        self.print_lines();
+
+        // Read before the command, during which other programs may change them.
+        let files = self.capture(&change, &state).await?;
+        let is_due = self.record.is_command_pending;
+        if is_due {
+            let result = self.activate(&mut activation).await;
+            let can_resume = activation.is_after_command() && activation.turn.has_return();
+            if matches!(result, Err(ApplyError::Interrupted)) && can_resume {
+                self.record.holding = Some(tried);
+                // Ignore an error, because the command then only runs again.
+                let _ = self.save().await;
+            }
+            result?;
+        }
+
+        match self.pass(change, files).await {
+            // The service is healthy, so the guard repeats only the save.
+            Err(error) if self.plan.is_guarded() => {
+                (self.print)(Some(&self.plan.name), &format!("warning: {error}"))
+            }
+            saved => saved?,
+        }
+        Ok(is_due)
+    }
+
+    /// Writes and checks the new files. A new version of a hook from a key checks the unchanged ones too.
+    async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
+        if !self.plan.is_untried(&self.record) {
+            return self.write_and_check(prepared).await;
+        }
+
+        let files = prepared.files.clone().unwrap_or_default();
+        let change = self.write_and_check(prepared).await?;
+        Box::pin(self.check_unchanged(files, &change)).await?;
+        Ok(change)
+    }
+
+    /// Runs the hook's check and `verify` with the files that are in place. Withdraws nothing, and runs no command.
+    async fn try_checks(
+        &mut self,
+        mut change: Change,
+        state: &str,
+        terms: &TrialTerms,
+    ) -> Result<(), ApplyError> {
+        if let Some(check) = self.plan.hook_check() {
+            let outcome = self.execute(Arc::new(check)).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::HookCheck(outcome));
+            }
+        }
+
+        if self.plan.verify.is_some() {
+            // Nothing restarts, so only an explicit `healthy-for` calls for a hold.
+            let terms = TrialTerms {
+                hold: self.plan.hook.healthy_for.unwrap_or_default(),
+                ..terms.clone()
+            };
+            let mut activation = self.withdraw(&terms, true).await?;
+            self.activate(&mut activation).await?;
+        }
+        self.log("the files are in place and have passed the new hook's checks; ran no command");
+
+        self.replace(&mut change).await?;
+        let files = self.capture(&change, state).await?;
+        self.pass(change, files).await
+    }
+
+    async fn pass(&mut self, change: Change, files: Option<FileSet>) -> Result<(), ApplyError> {
+        self.recovery = TrialRecovery {
+            unsaved: files.filter(|files| files.has_digests(&self.record.files)),
+            ..TrialRecovery::default()
+        };
+        let saved = self.save_good_files().await;
+        self.finish(change).await.and(saved)
+    }
+
+    /// Saves the files that have passed, unless that is done.
+    pub(crate) async fn save_good_files(&mut self) -> Result<(), ApplyError> {
+        if let Some(files) = self.recovery.unsaved.clone() {
+            let plan = Arc::clone(&self.plan);
+            in_thread(move || files.save(&plan)).await?;
+            self.recovery.unsaved = None;
+        }
+        Ok(())
+    }
+
+    /// Writes the files of a state if they are those that passed last, and runs no command. Returns whether they are.
+    pub(crate) async fn rewrite(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
+        let change = self.write_and_check(prepared).await?;
+        if change.digests != self.record.files {
+            return Ok(false);
+        }
+        in_thread(move || replace_all(&change.new)).await?;
+        (self.print)(Some(&self.plan.name), "restored the last good files");
+        Ok(true)
+    }
+
+    /// Returns the files as they are, but without the edits of other programs, if the hook keeps good files.
+    async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
+        if !self.plan.rolls_back {
+            return Ok(None);
+        }
+
+        let plan = Arc::clone(&self.plan);
+        let mut files = in_thread(move || FileSet::capture(&plan)).await?;
+        for file in &change.edited {
+            files.set_content(file);
+        }
+
+        if self.plan.at_once.is_some() {
+            // Drop the files of an earlier version of the hook, because its commands are not kept.
+            let previous = if self.plan.is_untried(&self.record) {
+                FileSet::default()
+            } else {
+                self.load_good_files().await.unwrap_or_default()
+            };
+            files.follow(previous, state);
+        }
+        Ok(Some(files))
+    }
+
+    /// Returns the files that a rollback restores.
+    async fn load_good_files(&self) -> Result<FileSet, ApplyError> {
+        if let Some(files) = self.find_unsaved_files() {
+            return Ok(files);
+        }
+
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        in_thread(move || FileSet::load(&plan, &record)).await
+    }
+
+    /// Returns the files that a rollback restores, unless they are those in the state directory.
+    fn find_unsaved_files(&self) -> Option<FileSet> {
+        let TrialRecovery {
+            proven, unsaved, ..
+        } = &self.recovery;
+        proven.as_ref().or(unsaved.as_ref()).cloned()
+    }
+
+    /// Chooses the files that last succeeded on the whole rollout. If those have just failed, it chooses the ones that last
+    /// passed on this host, because old values can have become wrong.
+    async fn choose_rollback_files(&mut self) {
+        if self.recovery.proven.take().is_some() {
+            return;
+        }
+
+        self.recovery.proven = self
+            .load_good_files()
+            .await
+            .ok()
+            .and_then(FileSet::into_earlier);
+        if self.recovery.proven.is_some() {
+            self.log("returning to the files that last succeeded on the whole rollout");
+        }
+    }
+
+    /// Returns whether a file differs from the last good one.
+    pub(crate) async fn lacks_good_files(&self) -> bool {
+        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
+        let unsaved = self.find_unsaved_files();
+        let comparing = in_thread(move || {
+            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
+            let good = good.without_edited(&plan, &record);
+            Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
+        });
+        comparing.await.unwrap_or(true)
+    }
+
+    /// Restores the last good files, and runs no command.
+    pub(crate) async fn restore(&mut self) -> Result<(), ApplyError> {
+        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
+        let unsaved = self.find_unsaved_files();
+        let good = in_thread(move || {
+            // A journal that a failed check has left would later overwrite the good files.
+            restore_old_files(&plan)?;
+            let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
+            Ok(good.without_edited(&plan, &record))
+        })
+        .await?;
+
+        let mut digests = good.to_digests();
+        digests.retain(|dest, _| self.record.files.contains_key(dest));
+        self.record.forget_replaced(&digests);
+        // A full disk must not keep the good files from being restored.
+        let _ = self.save().await;
+
+        let plan = Arc::clone(&self.plan);
+        self.recovery.replaced.clear();
+        in_thread(move || plan.create_directories().and(good.restore())).await?;
+
+        self.record.files.extend(digests);
+        self.written
+            .push(String::from("restored the last good files"));
+        self.print_lines();
+        Ok(())
+    }
+
+    /// Restores the last good files, and runs the command and `verify`. Needs no keys. The caller saves the record.
+    pub(crate) async fn roll_back(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
+        let present = self.use_rollback_plan();
+        let result = self.return_to_good_files(terms).await;
+        self.plan = present;
+        result
+    }
+
+    /// Switches to the commands that belong to the last good files, and returns the plan to switch back to.
+    fn use_rollback_plan(&mut self) -> Arc<StatePlan> {
+        let plan = self.plan.for_rollback(&self.record);
+        std::mem::replace(&mut self.plan, plan)
+    }
+
+    async fn return_to_good_files(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
+        if !std::mem::replace(&mut self.record.is_command_pending, true) {
+            // A full disk must not keep the good files from being restored.
+            let _ = self.save().await;
+        }
+
+        // Repeat a failed command in any case, because a service that passes may still be using the failed files.
+        let is_resumed = self.recovery.has_run_rollback
+            && !self.lacks_good_files().await
+            && self.has_recovered().await;
+        let mut activation = self.withdraw(terms, is_resumed).await?;
+        if !is_resumed {
+            self.recovery.has_run_rollback = false;
+            if terms.undoes_change {
+                self.choose_rollback_files().await;
+            }
+            self.restore().await?;
+        }
+
+        let result = self.activate(&mut activation).await;
+        self.recovery.has_run_rollback = result.is_err() && activation.is_after_command();
+        result?;
+
+        if let Some(proven) = self.recovery.proven.take() {
+            self.recovery.unsaved = Some(proven);
+            // The guard repeats a save that fails.
+            let _ = self.save_good_files().await;
+        }
+        self.record.end_command();
+        Ok(())
+    }
+
+    /// Runs the command and `verify` with the files that are in place.
+    pub(crate) async fn restart(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
+        let present = self.use_rollback_plan();
+        let result = match self.withdraw(terms, false).await {
+            Ok(mut activation) => self.activate(&mut activation).await,
+            Err(error) => Err(error),
+        };
+
+        self.plan = present;
+        result
+    }
+
+    /// Updates the variables of the commands, since the members may have changed.
+    pub(crate) fn refresh_context(&mut self) {
+        self.context = hook_variables(&self.plan.name, &self.client);
+    }
+
+    fn print_lines(&mut self) {
+        for line in self.written.drain(..) {
+            (self.print)(Some(&self.plan.name), &line);
+        }
+    }
+}

@@ -1,0 +1,477 @@
+//! The task of a feed: it lists the keys once, follows their events, and hands out whole states of the store.
+//!
+//! After an interruption the watches resume. The keys are listed again only if the rights or the store may have changed.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::select_all;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+use super::replica::{Part, Replica};
+use super::state::{KeyReadError, PROBE_AFTER, SETTLE_MAX, read_parts};
+use super::tree::Tree;
+use crate::agent::hook::read_error::ReadError;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::agent::hook::v3::{self, Warnings};
+use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
+use crate::client::Client;
+use crate::client::watch::{fetch_progress, fetch_status};
+use crate::cluster::Address;
+use crate::util::backoff::{Backoff, jitter};
+
+/// The delays before the watches are started again.
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
+
+/// The time between listings, for changes without a visible event: a directory that a hidden key creates, or the
+/// removal of one that the hook may read only in part.
+const LIST_EVERY: Duration = Duration::from_secs(600);
+
+/// A hook's request for the keys.
+pub(crate) struct TreeRequest {
+    pub(crate) response: oneshot::Sender<Arc<Tree>>,
+    pub(crate) is_linearizable: bool,
+}
+
+/// The state that a feed publishes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FeedState {
+    /// The number of listings and changes so far.
+    pub(crate) version: u64,
+    /// The index up to which changes are known.
+    pub(crate) index: u64,
+    /// The index of the last event that arrived after a listing with its change. It does not count in `version`.
+    pub(crate) overtaken: u64,
+    /// The index at which the present watch began.
+    pub(crate) start: u64,
+    /// The reason why the keys cannot be followed at present.
+    pub(crate) outage: Option<String>,
+    /// Whether a member has responded at any time.
+    pub(crate) was_reached: bool,
+    /// Warnings about the keys.
+    pub(crate) warnings: Warnings,
+    /// The warning that the user may read only a part of the keys.
+    pub(crate) unreadable: Option<String>,
+    /// Whether a subject has no keys.
+    pub(crate) is_empty: bool,
+    /// The number of v3 keys that templates do not see.
+    pub(crate) omitted: usize,
+}
+
+/// The task of a feed.
+pub(crate) struct Follower {
+    client: Arc<Client>,
+    /// At least one; they differ only in their keys.
+    subjects: Vec<Subject>,
+    state: watch::Sender<FeedState>,
+    queue: mpsc::Receiver<TreeRequest>,
+    replica: Replica,
+    /// The member of each watch; none while that watch is not established.
+    members: Vec<Option<Address>>,
+    phase: Phase,
+    /// The index at which the feed last became live.
+    start: u64,
+    waiting: Vec<TreeRequest>,
+    /// The next time to ask whether the barrier is reached, and the deadline for reaching it.
+    probe_at: Instant,
+    settle_by: Instant,
+    list_at: Instant,
+}
+
+/// The relation between a feed's keys and the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Events cannot bring the keys up to date.
+    NeedsListing,
+    /// The keys lack the events of an interruption. No hook gets them, because it would apply a state of the past.
+    CatchingUp,
+    Live,
+}
+
+impl Follower {
+    pub(crate) fn new(
+        client: Arc<Client>,
+        subjects: Vec<Subject>,
+        state: watch::Sender<FeedState>,
+        queue: mpsc::Receiver<TreeRequest>,
+    ) -> Self {
+        Self {
+            replica: Replica::new(&subjects),
+            client,
+            subjects,
+            state,
+            queue,
+            members: Vec::new(),
+            phase: Phase::NeedsListing,
+            start: 0,
+            waiting: Vec::new(),
+            probe_at: Instant::now(),
+            settle_by: Instant::now(),
+            list_at: Instant::now(),
+        }
+    }
+
+    pub(crate) async fn run(mut self) {
+        let mut retries = RETRIES;
+        loop {
+            let mut reloads = self.client.reloads();
+            let followed = tokio::select! {
+                followed = self.follow() => followed,
+                Ok(()) = reloads.changed() => Ok(()),
+            };
+            if self.phase != Phase::NeedsListing {
+                retries.reset();
+            }
+
+            let Err(cause) = followed else {
+                continue;
+            };
+            let error = &cause.error;
+            let what = if error.needs_listing() {
+                continue;
+            } else if error.is_unauthorized() {
+                "may not read the keys"
+            } else if error.is_unavailable() {
+                "no member can be watched"
+            } else {
+                "cannot read the keys"
+            };
+            self.state.send_modify(|state| {
+                state.outage = Some(format!("{what} ({cause}); retrying"));
+                state.was_reached |= error.is_refusal();
+            });
+
+            sleep(jitter(retries.next_delay())).await;
+            self.client.reload_credentials();
+        }
+    }
+
+    /// Follows the watches from the current index. Returns `Ok` if the store is another one, or a watch needs another range.
+    async fn follow(&mut self) -> Result<(), Box<KeyReadError>> {
+        let start = |subject| Watch::from_now(&self.client, subject);
+        let mut watches: Vec<Watch> = self.subjects.iter().map(start).collect();
+        let is_v2 = self.subjects[0].api == Api::V2;
+        self.members = vec![None; watches.len()];
+        self.interrupt(Phase::NeedsListing);
+
+        loop {
+            let is_live = self.phase == Phase::Live;
+            let has_barrier = self.replica.barrier.is_some();
+            tokio::select! {
+                (update, at) = next_update(&mut watches) => {
+                    let update = update.map_err(|error| KeyReadError::new(error, &self.subjects[at]))?;
+                    if self.handle(update, at, &mut watches).await?.is_break() {
+                        return Ok(());
+                    }
+                }
+                // A request during a barrier may be for a later state.
+                Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
+                () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
+                () = sleep_until(self.list_at), if is_live && is_v2 => self.relist(0).await?,
+            }
+            self.pass_barrier();
+        }
+    }
+
+    /// Handles an item of the watch at position `at`. Breaks if all watches must start anew.
+    async fn handle(
+        &mut self,
+        update: Update,
+        at: usize,
+        watches: &mut [Watch],
+    ) -> Result<ControlFlow<()>, Box<KeyReadError>> {
+        match update {
+            Update::Established { index, since, .. } if index.saturating_add(1) < since => {
+                return Ok(ControlFlow::Break(()));
+            }
+            Update::Established { member, index, .. } => {
+                self.members[at] = Some(member);
+                let is_whole = !self.replica.parts[at].tree.coverage.is_partial();
+                if watches[at].is_continuous() && is_whole && self.has_all_events() {
+                    self.interrupt(Phase::CatchingUp);
+                } else {
+                    self.interrupt(Phase::NeedsListing);
+                }
+
+                if !self.members.contains(&None) {
+                    return self.catch_up(index, watches).await;
+                }
+            }
+            Update::Changes(changes) => self.apply(at, changes),
+            Update::Progress(index) if self.phase == Phase::Live => {
+                self.replica.advance(at, index);
+                let reached = self.replica.reached();
+                self.state
+                    .send_modify(|state| state.index = state.index.max(reached));
+            }
+            Update::Progress(index) => self.replica.advance(at, index),
+            Update::Lost(cause) => {
+                self.members[at] = None;
+                self.interrupt(Phase::CatchingUp);
+                self.client.reload_credentials();
+
+                let outage = format!("watch interrupted ({cause}); trying all members");
+                self.state.send_modify(|state| state.outage = Some(outage));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Returns false for the children of a v2 directory, which a listing has, but only a recursive watch reports.
+    fn has_all_events(&self) -> bool {
+        self.subjects[0].recursive || self.subjects[0].api == Api::V3
+    }
+
+    /// Stops serving hooks. A listing that is due stays due.
+    fn interrupt(&mut self, phase: Phase) {
+        if self.phase != Phase::NeedsListing {
+            self.phase = phase;
+        }
+        for (at, changes) in self.replica.lift_barrier() {
+            self.apply(at, changes);
+        }
+    }
+
+    /// Brings the keys to the index at which the last watch was established. Breaks if a watch needs another range.
+    async fn catch_up(
+        &mut self,
+        index: u64,
+        watches: &mut [Watch],
+    ) -> Result<ControlFlow<()>, Box<KeyReadError>> {
+        if self.phase == Phase::CatchingUp {
+            self.set_barrier(index).await?;
+            return Ok(ControlFlow::Continue(()));
+        }
+
+        self.list(index).await?;
+        for (watch, tree) in watches.iter().zip(self.replica.trees()) {
+            if watch.differs_from(tree.coverage) {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+
+        self.go_live();
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn go_live(&mut self) {
+        if self.phase != Phase::Live {
+            self.phase = Phase::Live;
+            self.start = self.replica.index();
+        }
+        self.publish(true);
+    }
+
+    /// Lists the keys, and serves the waiting requests.
+    async fn list(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
+        let earlier: Vec<Tree> = self.replica.trees().cloned().collect();
+        let warnings = &mut self.replica.warnings;
+        let trees = read_parts(&self.client, &self.subjects, at_least, &earlier, warnings).await?;
+
+        if let Some(index) = self.replica.replace(trees) {
+            self.note_overtaken(index);
+        }
+        self.list_at = Instant::now() + LIST_EVERY;
+        self.serve();
+        Ok(())
+    }
+
+    /// Lists the keys of the same store again, and makes all hooks render.
+    async fn relist(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
+        self.list(at_least.max(self.replica.index())).await?;
+        self.go_live();
+        Ok(())
+    }
+
+    fn apply(&mut self, at: usize, changes: Changes) {
+        if self.phase == Phase::NeedsListing {
+            return;
+        }
+
+        // The events of a large change keep arriving after the listing that has them all.
+        let index = changes.last_index();
+        if index <= self.replica.parts[at].tree.index {
+            return self.note_overtaken(index);
+        }
+
+        if self.replica.apply(at, changes) {
+            // Do not ask the member while the due events keep coming.
+            self.probe_at = self.settle_by.min(Instant::now() + PROBE_AFTER);
+            if self.phase == Phase::Live {
+                self.publish(true);
+            }
+        }
+    }
+
+    fn note_overtaken(&self, index: u64) {
+        self.state.send_modify(|state| state.overtaken = index);
+    }
+
+    /// Publishes the state. With `has_changed`, all hooks render again.
+    fn publish(&self, has_changed: bool) {
+        let replica = &self.replica;
+        let unreadable = replica
+            .parts
+            .iter()
+            .find_map(|part| part.tree.coverage.describe(&part.subject));
+
+        self.state.send_modify(|state| {
+            *state = FeedState {
+                version: state.version + u64::from(has_changed),
+                index: replica.index(),
+                overtaken: state.overtaken,
+                start: self.start,
+                outage: None,
+                was_reached: true,
+                warnings: replica.warnings.clone(),
+                unreadable,
+                is_empty: replica.trees().any(Tree::is_empty),
+                omitted: replica.trees().map(Tree::count_omitted).sum(),
+            };
+        });
+    }
+
+    /// Serves a request and those behind it, or sets the barrier at which they will be served.
+    async fn accept(&mut self, request: TreeRequest) -> Result<(), Box<KeyReadError>> {
+        self.waiting.push(request);
+        while let Ok(request) = self.queue.try_recv() {
+            self.waiting.push(request);
+        }
+
+        let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
+        if is_linearizable || !self.has_all_events() {
+            // Other hooks may have this tree, and the events that the listing overtakes are skipped.
+            let served = self.replica.snapshot();
+            self.list(self.replica.index()).await?;
+            let trees = served.zip(self.replica.snapshot());
+            self.publish(trees.is_some_and(|(old, new)| old.digest() != new.digest()));
+        } else if self.replica.snapshot().is_some() {
+            self.serve();
+        } else {
+            self.set_barrier(0).await?;
+        }
+        Ok(())
+    }
+
+    /// Sets a barrier at `at_least` or later, and asks whether it is reached. Lists the keys if the member shows none.
+    async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
+        let at_least = at_least.max(self.replica.index());
+        self.replica.barrier = self.find_barrier(at_least).await;
+
+        if self.replica.barrier.is_some() {
+            self.settle_by = Instant::now() + SETTLE_MAX;
+            self.probe().await
+        } else if self.phase == Phase::Live {
+            self.list(at_least).await
+        } else {
+            self.relist(at_least).await
+        }
+    }
+
+    /// Returns an index between two transactions. In v3, each revision is one.
+    async fn find_barrier(&self, at_least: u64) -> Option<u64> {
+        if self.subjects[0].api == Api::V3 {
+            return Some(at_least);
+        }
+
+        // Ask the member that has sent the latest event, because another one may be behind.
+        let watched = self.members.iter().zip(&self.replica.parts);
+        let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
+        let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
+
+        // Other servers lose events, and cannot be probed.
+        (status.is_oxetcd && status.index >= at_least).then_some(status.index)
+    }
+
+    /// Asks for each part below the barrier whether it has further events up to there.
+    async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
+        let Some(barrier) = self.replica.barrier else {
+            return Ok(());
+        };
+
+        // Ask one after the other, so that one connection is enough.
+        for at in 0..self.subjects.len() {
+            match timeout_at(self.settle_by, self.has_reached(at, barrier)).await {
+                Ok(Ok(true)) => self.replica.advance(at, barrier),
+                Ok(Ok(false)) if Instant::now() < self.settle_by => {}
+                Ok(Ok(false) | Err(_)) | Err(_) => return self.relist(barrier).await,
+            }
+        }
+
+        // Ask less often the longer the events take.
+        let waited = Instant::now() + SETTLE_MAX - self.settle_by;
+        self.probe_at = Instant::now() + PROBE_AFTER.max(waited / 2);
+        Ok(())
+    }
+
+    async fn has_reached(&self, at: usize, barrier: u64) -> Result<bool, ReadError> {
+        let Part {
+            subject,
+            tree,
+            reached,
+        } = &self.replica.parts[at];
+        if *reached >= barrier {
+            return Ok(true);
+        }
+
+        if subject.api == Api::V3 {
+            // If no key was written, the same number of keys shows that none was deleted either.
+            let count =
+                v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
+            return Ok(count.await? == Some(tree.range_keys));
+        }
+
+        let Some(member) = &self.members[at] else {
+            return Ok(false);
+        };
+        let rest = to_v2(subject, Some(reached + 1));
+        Ok(fetch_progress(&self.client, member, &rest).await >= Some(barrier))
+    }
+
+    /// Serves the waiting requests if all parts have reached the barrier, and goes on with the later events.
+    fn pass_barrier(&mut self) {
+        let reached = self.replica.reached();
+        let Some(barrier) = self.replica.barrier.filter(|barrier| reached >= *barrier) else {
+            return;
+        };
+
+        // A state has the index of its last change. After an interruption it has that of the store, as a listing does.
+        let is_live = self.phase == Phase::Live;
+        let index = if is_live {
+            self.replica.index()
+        } else {
+            barrier
+        };
+        let held = self.replica.settle(index);
+        self.serve();
+        if !is_live {
+            self.go_live();
+        }
+
+        for (at, changes) in held {
+            self.apply(at, changes);
+        }
+    }
+
+    fn serve(&mut self) {
+        let Some(tree) = self.replica.snapshot() else {
+            return;
+        };
+        for request in self.waiting.drain(..) {
+            // The hook may have stopped.
+            let _ = request.response.send(Arc::clone(&tree));
+        }
+    }
+}
+
+/// Returns the next item of any watch, and the position of that watch. Cancel safe.
+async fn next_update(watches: &mut [Watch]) -> (Result<Update, ReadError>, usize) {
+    let mut pending = Vec::new();
+    for watch in watches {
+        pending.push(Box::pin(watch.next()));
+    }
+    let (update, at, _) = select_all(pending).await;
+    (update, at)
+}

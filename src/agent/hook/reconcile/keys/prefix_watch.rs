@@ -1,0 +1,59 @@
+//! Waiting for a reason to read the hooks below some prefixes again.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_util::future::select_all;
+
+use super::feed::{Feed, FeedState, Feeds};
+use crate::agent::hook::subject::Subject;
+use crate::client::Client;
+use crate::fleet::hook_keys::HookPrefixes;
+
+/// A feed for each prefix, with its state when it was last handled.
+pub(crate) struct PrefixWatch(Vec<(Rc<Feed>, FeedState)>);
+
+impl PrefixWatch {
+    /// Starts to watch at least one prefix.
+    pub(crate) fn start(client: &Arc<Client>, prefixes: &HookPrefixes) -> Self {
+        let feeds = Feeds::default();
+        let watches = prefixes.prefixes.iter().map(|prefix| {
+            let subject = Subject {
+                api: prefixes.api,
+                key: prefix.clone(),
+                recursive: true,
+            };
+            (feeds.subscribe(client, &[subject]), FeedState::default())
+        });
+        Self(watches.collect())
+    }
+
+    /// Ignores all that has happened so far.
+    pub(crate) fn mark_seen(&mut self) {
+        for (feed, seen) in &mut self.0 {
+            seen.clone_from(&feed.state.borrow());
+        }
+    }
+
+    /// Waits until a key was written, or a watch has begun or ended. Cancel safe.
+    pub(crate) async fn changed(&self) {
+        let waits = self
+            .0
+            .iter()
+            .map(|(feed, seen)| Box::pin(wait_for_change(feed, seen)));
+        select_all(waits).await;
+    }
+}
+
+async fn wait_for_change(feed: &Feed, seen: &FeedState) {
+    let differs = |state: &FeedState| {
+        state.version != seen.version
+            || state.overtaken != seen.overtaken
+            || state.outage.is_some() != seen.outage.is_some()
+    };
+
+    let has_ended = feed.state.clone().wait_for(differs).await.is_err();
+    if has_ended {
+        std::future::pending::<()>().await;
+    }
+}

@@ -1,0 +1,142 @@
+//! The keys of a hook as its watches deliver them, and the barriers at which they form one state of the store. Pure.
+//!
+//! The watches of several keys have no common order, and a v2 transaction arrives as several events. A barrier is an index
+//! between two transactions that no applied event exceeds. Later events are held back until each part has reached it.
+
+use std::sync::Arc;
+
+use super::tree::Tree;
+use crate::agent::hook::subject::Subject;
+use crate::agent::hook::v3::{Warnings, to_index};
+use crate::agent::hook::watch::Changes;
+use crate::proto::Event;
+
+/// A tree for each key of a hook.
+pub(crate) struct Replica {
+    pub(crate) parts: Vec<Part>,
+    pub(crate) warnings: Warnings,
+    pub(crate) barrier: Option<u64>,
+    /// The changes beyond the barrier, with the positions of their parts. The feed limits the time for which they gather.
+    held: Vec<(usize, Changes)>,
+    /// The joined parts, while they are known to be one state.
+    snapshot: Option<Arc<Tree>>,
+}
+
+/// The keys of one watch.
+pub(crate) struct Part {
+    pub(crate) subject: Subject,
+    pub(crate) tree: Tree,
+    /// The index up to which the tree has all changes.
+    pub(crate) reached: u64,
+}
+
+impl Replica {
+    /// Creates it for keys that were not listed yet.
+    pub(crate) fn new(subjects: &[Subject]) -> Self {
+        let parts = subjects.iter().map(|subject| {
+            let mut tree = Tree::empty(&subject.key, subject.api, 0);
+            tree.is_partial = true;
+            Part {
+                subject: subject.clone(),
+                tree,
+                reached: 0,
+            }
+        });
+
+        Self {
+            parts: parts.collect(),
+            warnings: Warnings::default(),
+            barrier: None,
+            held: Vec::new(),
+            snapshot: None,
+        }
+    }
+
+    /// Returns the index of the latest change or listing.
+    pub(crate) fn index(&self) -> u64 {
+        self.trees().map(|tree| tree.index).max().unwrap_or(0)
+    }
+
+    /// Returns the index up to which all parts have their changes.
+    pub(crate) fn reached(&self) -> u64 {
+        let indices = self.parts.iter().map(|part| part.reached);
+        indices.min().unwrap_or(0)
+    }
+
+    pub(crate) fn trees(&self) -> impl Iterator<Item = &Tree> {
+        self.parts.iter().map(|part| &part.tree)
+    }
+
+    /// Returns all keys, if they are known to be one state.
+    pub(crate) fn snapshot(&self) -> Option<Arc<Tree>> {
+        self.snapshot.clone()
+    }
+
+    /// Replaces the parts by a listing that is later than all changes so far. Returns the last index that was held back.
+    pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
+        for (part, tree) in self.parts.iter_mut().zip(trees) {
+            part.reached = tree.index;
+            part.tree = tree;
+        }
+
+        let held = self.settle(self.index());
+        held.iter().map(|(_, changes)| changes.last_index()).max()
+    }
+
+    /// Applies the changes of a watch, as far as the barrier allows. Returns whether it has applied any.
+    pub(crate) fn apply(&mut self, at: usize, mut changes: Changes) -> bool {
+        let last = changes.last_index();
+        let limit = self.barrier.unwrap_or(u64::MAX);
+        let part = &mut self.parts[at];
+        let before = part.tree.index;
+
+        match &mut changes {
+            Changes::V2(change) if before < last && last <= limit => part.tree.apply(&change.event),
+            Changes::V2(_) => {}
+            Changes::V3(events) => {
+                let revision_of =
+                    |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
+                // A part can reach a barrier without the events of a key that was created and deleted again.
+                events.retain(|event| revision_of(event) > part.reached);
+
+                let due = events.partition_point(|event| revision_of(event) <= limit);
+                part.tree
+                    .apply_revisions(&part.subject, &events[..due], &mut self.warnings);
+                events.drain(..due);
+            }
+        }
+
+        let has_changed = part.tree.index > before;
+        if has_changed {
+            self.snapshot = None;
+        }
+        if last > limit {
+            self.held.push((at, changes));
+        }
+        self.advance(at, last);
+        has_changed
+    }
+
+    /// Records that a watch has no further changes up to an index.
+    pub(crate) fn advance(&mut self, at: usize, index: u64) {
+        let limit = self.barrier.unwrap_or(u64::MAX);
+        let part = &mut self.parts[at];
+        part.reached = part.reached.max(index.min(limit));
+    }
+
+    /// Takes the snapshot at an index that all parts have reached, and lifts the barrier. Returns the changes that it held.
+    pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
+        for part in &mut self.parts {
+            part.tree.index = index;
+        }
+
+        self.snapshot = Some(Arc::new(Tree::join(self.trees().cloned().collect())));
+        self.lift_barrier()
+    }
+
+    /// Returns the changes that the barrier has held, which the caller must apply again.
+    pub(crate) fn lift_barrier(&mut self) -> Vec<(usize, Changes)> {
+        self.barrier = None;
+        std::mem::take(&mut self.held)
+    }
+}

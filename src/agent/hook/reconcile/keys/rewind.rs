@@ -1,0 +1,137 @@
+//! Reading an earlier state of a hook's keys, for a new host during a halt. Only the digest of the result is trusted.
+
+use std::sync::Arc;
+
+use tokio::time::timeout;
+
+use super::state::{SETTLE_MAX, read_events, read_part, read_parts};
+use super::tree::Tree;
+use crate::agent::hook::listing;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::agent::hook::v3::{self, Warnings, to_index};
+use crate::client::Client;
+use crate::fleet::history::HistoryQuery;
+use crate::fleet::rollout::View;
+
+/// A source of earlier values.
+#[derive(Clone, Copy)]
+enum PastSource {
+    /// The v2 events or the v3 revisions, from the wanted index on.
+    Store,
+    /// The same from the oldest later write that is still in effect. The wanted index may be months old.
+    RecentStore,
+    /// The history of a tracked prefix.
+    History,
+}
+
+/// Returns the keys as a view has them, if the cluster still has that state.
+pub(crate) async fn read_past(
+    client: &Arc<Client>,
+    subjects: &[Subject],
+    wanted: &View,
+) -> Option<Tree> {
+    let present = read_parts(client, subjects, 0, &[], &mut Warnings::default())
+        .await
+        .ok()?;
+    for source in [
+        PastSource::Store,
+        PastSource::RecentStore,
+        PastSource::History,
+    ] {
+        let mut parts = present.clone();
+        for (part, subject) in parts.iter_mut().zip(subjects) {
+            // A part that cannot be rewound may not have changed.
+            let _ = timeout(
+                SETTLE_MAX,
+                rewind(client, subject, part, source, wanted.index),
+            )
+            .await;
+            part.index = wanted.index;
+        }
+        let tree = Tree::join(parts);
+        let state = tree.to_state();
+        if wanted.has_values_of(&View {
+            state,
+            ..View::default()
+        }) {
+            return Some(tree);
+        }
+    }
+    None
+}
+
+async fn rewind(
+    client: &Arc<Client>,
+    subject: &Subject,
+    tree: &mut Tree,
+    source: PastSource,
+    index: u64,
+) -> Option<()> {
+    let index = match source {
+        PastSource::Store => index,
+        PastSource::RecentStore => find_first_write(client, subject, index).await? - 1,
+        PastSource::History => return undo_history(client, subject, tree, index).await,
+    };
+    let warnings = &mut Warnings::default();
+    if subject.api == Api::V3 {
+        *tree = read_part(client, subject, index, None, warnings)
+            .await
+            .ok()?;
+        return Some(());
+    }
+    let events = read_events(client, subject, index, tree.index).await?;
+    for event in events.iter().rev().map(|change| &change.event) {
+        let before = event
+            .prev_node
+            .as_ref()
+            .and_then(|node| node.value.as_deref());
+        tree.assume(&event.node.key, before.map(str::as_bytes), warnings);
+    }
+    Some(())
+}
+
+/// Returns the lowest index above `after` at which a present key was last written.
+async fn find_first_write(client: &Client, subject: &Subject, after: u64) -> Option<u64> {
+    let mut indices = Vec::new();
+    if subject.api == Api::V3 {
+        let range = v3::read(client, subject, 0).await.ok()?;
+        indices.extend(range.keys.iter().map(|key| to_index(key.mod_revision)));
+    } else {
+        let mut nodes = Vec::from_iter(listing::read_tree(client, subject, 0).await.ok()?.1);
+        while let Some(node) = nodes.pop() {
+            indices.push(node.modified_index);
+            nodes.extend(node.nodes);
+        }
+    }
+    indices.into_iter().filter(|index| *index > after).min()
+}
+
+async fn undo_history(
+    client: &Client,
+    subject: &Subject,
+    tree: &mut Tree,
+    index: u64,
+) -> Option<()> {
+    let mut query = HistoryQuery {
+        key: Some(subject.key.clone()),
+        api: Some(subject.api),
+        values: true,
+        ..HistoryQuery::default()
+    };
+    let mut changes = client.fetch_history(&query).await.ok()?.changes;
+
+    // Ask for secret values only if there are any, because members before 0.4.0 refuse that request.
+    if changes.iter().any(|change| change.is_secret) {
+        query.secrets = true;
+        changes = client.fetch_history(&query).await.ok()?.changes;
+    }
+
+    let later = changes.iter().take_while(|change| change.index > index);
+    for diff in later.flat_map(|change| &change.keys) {
+        let key = diff.key.to_text();
+        if subject.has_key(&key) {
+            tree.assume(&key, diff.before.as_deref(), &mut Warnings::default());
+        }
+    }
+    Some(())
+}

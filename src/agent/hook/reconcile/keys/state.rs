@@ -1,0 +1,203 @@
+//! Reading all keys of a hook from one state of the store.
+//!
+//! v3 ranges are read at one revision. v2 cannot read the past, so each listing is advanced to the index of the latest one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::tree::Tree;
+use crate::agent::hook::coverage::Coverage;
+use crate::agent::hook::listing;
+use crate::agent::hook::read_error::ReadError;
+use crate::agent::hook::subject::{Api, Subject};
+use crate::agent::hook::v3::{self, Warnings};
+use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
+use crate::client::Client;
+use crate::client::watch::{Change, fetch_progress, fetch_status};
+
+/// The time without events after which the member is asked whether more are due.
+pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(10);
+
+/// The longest wait for due events; then the keys are listed instead.
+pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
+
+/// The number of attempts to read several keys from one state, and of those that rely on events alone.
+const ATTEMPTS_MAX: usize = 8;
+const REPLAYS_MAX: usize = 2;
+
+/// The failure to read one of a hook's keys.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .error.explain(.subject))]
+pub(crate) struct KeyReadError {
+    pub(crate) error: ReadError,
+    subject: Subject,
+}
+
+impl KeyReadError {
+    pub(crate) fn new(error: ReadError, subject: &Subject) -> Box<Self> {
+        let subject = subject.clone();
+        Box::new(Self { error, subject })
+    }
+}
+
+/// Reads one or more keys, and returns the index of the store and their state, as a rollout identifies it. Linearizable.
+pub(crate) async fn read_state(
+    client: &Arc<Client>,
+    subjects: &[Subject],
+) -> Result<(u64, String), Box<KeyReadError>> {
+    let tree = Tree::join(read_parts(client, subjects, 0, &[], &mut Warnings::default()).await?);
+    Ok((tree.index, tree.to_state()))
+}
+
+/// Returns a tree for each subject, all from one state. Linearizable. A v2 member is given time to reach `at_least`.
+/// Keys that may no longer be read keep their values from the `earlier` trees.
+pub(crate) async fn read_parts(
+    client: &Arc<Client>,
+    subjects: &[Subject],
+    at_least: u64,
+    earlier: &[Tree],
+    warnings: &mut Warnings,
+) -> Result<Vec<Tree>, Box<KeyReadError>> {
+    let mut attempt = 0;
+    loop {
+        attempt += 1;
+        let mut parts: Vec<Tree> = Vec::new();
+        for (at, subject) in subjects.iter().enumerate() {
+            let first = if subject.api == Api::V2 { at_least } else { 0 };
+            let index = parts.last().map_or(first, |part| part.index);
+            let part = read_part(client, subject, index, earlier.get(at), warnings).await;
+            parts.push(part.map_err(|error| KeyReadError::new(error, subject))?);
+        }
+        match align(client, subjects, &mut parts, attempt > REPLAYS_MAX).await {
+            Ok(()) => return Ok(parts),
+            Err(subject) if attempt == ATTEMPTS_MAX => {
+                return Err(KeyReadError::new(ReadError::Unsettled, subject));
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// Lists one subject: in v3 at the revision `index`, in v2 at that index or a later one. 0 stands for the present.
+pub(crate) async fn read_part(
+    client: &Client,
+    subject: &Subject,
+    index: u64,
+    earlier: Option<&Tree>,
+    warnings: &mut Warnings,
+) -> Result<Tree, ReadError> {
+    // A v3 watch may cover less than its listing.
+    let (mut tree, listed, watched) = if subject.api == Api::V2 {
+        let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
+        (Tree::new(&subject.key, index, node), coverage, coverage)
+    } else {
+        let range = v3::read(client, subject, index).await?;
+        let watched = range.coverage;
+        let listed = if range.is_whole {
+            Coverage::Whole
+        } else {
+            watched
+        };
+        (Tree::from_range(subject, range, warnings), listed, watched)
+    };
+    tree.note_cluster(client);
+    if let Some(earlier) = earlier.filter(|_| listed != Coverage::Whole) {
+        let unreadable = listed
+            .find_unreadable(client, subject, tree.missing(earlier))
+            .await?;
+        tree.keep(earlier, &unreadable, warnings);
+        tree.is_partial = listed.is_partial() && earlier.is_partial;
+    }
+    tree.coverage = watched;
+    Ok(tree)
+}
+
+/// Brings all parts to the state of the last one, or returns the subject for which that fails.
+///
+/// With `may_compare`, a part that a second listing finds unchanged counts too. That needs no events, but overlooks a key
+/// that is created and deleted between the two.
+async fn align<'s>(
+    client: &Arc<Client>,
+    subjects: &'s [Subject],
+    parts: &mut [Tree],
+    may_compare: bool,
+) -> Result<(), &'s Subject> {
+    let Some((last, others)) = parts.split_last_mut() else {
+        return Ok(());
+    };
+    for (part, subject) in others.iter_mut().zip(subjects) {
+        if part.cluster != last.cluster || part.index > last.index {
+            return Err(subject);
+        }
+        if part.index == last.index {
+            continue;
+        }
+        let is_aligned = if may_compare {
+            let mut warnings = Warnings::default();
+            let again = read_part(client, subject, last.index, Some(&*part), &mut warnings).await;
+            again.is_ok_and(|again| {
+                again.modified == part.modified && again.digest() == part.digest()
+            })
+        } else {
+            timeout(SETTLE_MAX, replay(client, subject, part, last.index)).await == Ok(Some(()))
+        };
+        if !is_aligned {
+            return Err(subject);
+        }
+        part.index = last.index;
+    }
+    Ok(())
+}
+
+/// Applies the v2 events up to an index. Returns `None` if the member cannot show that it has sent them all.
+async fn replay(
+    client: &Arc<Client>,
+    subject: &Subject,
+    tree: &mut Tree,
+    until: u64,
+) -> Option<()> {
+    if !subject.recursive && tree.find(&subject.key).is_some_and(|node| node.is_dir) {
+        return None;
+    }
+    for change in read_events(client, subject, tree.index, until).await? {
+        tree.apply(&change.event);
+    }
+    Some(())
+}
+
+/// Reads the v2 events between two indices, if the member can show that it has sent them all.
+pub(crate) async fn read_events(
+    client: &Arc<Client>,
+    subject: &Subject,
+    after: u64,
+    until: u64,
+) -> Option<Vec<Arc<Change>>> {
+    let mut events: Vec<Arc<Change>> = Vec::new();
+    let mut watch = Watch::since(client, subject, after + 1);
+    let Ok(Update::Established { member, .. }) = watch.next().await else {
+        return None;
+    };
+    fetch_status(client, &member)
+        .await
+        .ok()
+        .filter(|status| status.is_oxetcd)?;
+    loop {
+        tokio::select! {
+            biased;
+            update = watch.next() => match update.ok()? {
+                Update::Changes(Changes::V2(change)) if change.event.node.modified_index > until => return Some(events),
+                Update::Changes(Changes::V2(change)) => events.push(change),
+                Update::Progress(_) => {}
+                Update::Established { .. } | Update::Changes(Changes::V3(_)) | Update::Lost(_) => return None,
+            },
+            () = sleep(PROBE_AFTER) => {
+                let last = events.last().map_or(after, |change| change.event.node.modified_index);
+                if fetch_progress(client, &member, &to_v2(subject, Some(last + 1))).await >= Some(until) {
+                    return Some(events);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Waiting for a `source` file that has just become empty. `cp` and `scp` truncate a file before they write it.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::prepare::Prepared;
+use crate::agent::hook::reconcile::output::signature;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::schema::template::TemplateText;
+use crate::agent::hook::{PrintLine, status};
+
+/// The time after which an empty template counts as intended.
+const SETTLE_TIME: Duration = Duration::from_secs(15);
+
+/// The interval at which the template is polled. New content counts as complete when it has not changed for as long.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Waits if a rendering would empty a file because its template has just been truncated. Returns whether to render again.
+pub(crate) async fn wait_for_sources(
+    plan: &StatePlan,
+    prepared: &Prepared,
+    print: PrintLine,
+) -> bool {
+    let Ok(rendered) = &prepared.files else {
+        return false;
+    };
+
+    for (file, rendered) in plan.files.iter().zip(rendered) {
+        let TemplateText::File(source) = &file.text else {
+            continue;
+        };
+        let has_content = || file.dest.metadata().is_ok_and(|found| found.len() > 0);
+        if !rendered.content.is_empty() || !has_content() {
+            continue;
+        }
+
+        if is_newly_empty(source) {
+            let warning = format!(
+                "warning: the template {} has become empty; waiting up to {} s for its content before {} is emptied",
+                source.display(),
+                SETTLE_TIME.as_secs(),
+                file.dest.display()
+            );
+            print(Some(&plan.name), &warning);
+            wait_until_settled(source).await;
+            return true;
+        }
+
+        // The template may have been empty when it was read, and have been written since.
+        if plan.has_other_sources(&prepared.signature) {
+            return true;
+        }
+    }
+    false
+}
+
+async fn wait_until_settled(source: &Path) {
+    let deadline = Instant::now() + 2 * SETTLE_TIME;
+    let paths = [source.canonicalize().unwrap_or_default()];
+
+    while Instant::now() < deadline {
+        let before = signature(&paths);
+        sleep(POLL_INTERVAL).await;
+        if !is_newly_empty(source) && signature(&paths) == before {
+            return;
+        }
+    }
+}
+
+/// Returns whether a file was truncated recently. Its ctime also tells that to a hook that has started since.
+fn is_newly_empty(source: &Path) -> bool {
+    source.metadata().is_ok_and(|found| {
+        let age = status::now().abs_diff(found.ctime().cast_unsigned());
+        found.len() == 0 && age < SETTLE_TIME.as_secs()
+    })
+}

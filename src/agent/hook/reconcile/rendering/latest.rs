@@ -1,0 +1,155 @@
+//! One rendering in the hook service: it waits out failures of the host, shows in the status if it is slow, and yields to newer keys.
+
+use std::convert::Infallible;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::prepare::{PrepareError, Prepared, look_up_host, prepare};
+use crate::agent::hook::PrintLine;
+use crate::agent::hook::notify::Notify;
+use crate::agent::hook::reconcile::keys::feed::Feed;
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::claim::ClaimError;
+use crate::agent::hook::status::HookStatus;
+use crate::client::Client;
+
+/// The time after which the status shows a rendering. Reporting shorter ones would only cost work.
+const SHOW_AFTER: Duration = Duration::from_millis(250);
+
+/// The time before which no rendering is cancelled.
+const CANCEL_AFTER: Duration = Duration::from_secs(1);
+
+/// The delay before another try after a failure of the host.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The parts of a running hook that a rendering needs.
+pub(crate) struct HookRenderer {
+    pub(crate) plan: Arc<StatePlan>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) feed: Rc<Feed>,
+    pub(crate) notify: Rc<Notify>,
+    pub(crate) print: PrintLine,
+}
+
+/// A failure for which the keys are not to blame, such as a daemon that starts late. It must not halt a rollout.
+struct HostFailure(String);
+
+impl HookRenderer {
+    /// Renders `tree` or a later state of the keys, and returns the result with that state. Returns `None` if the feed has ended.
+    pub(crate) async fn render(
+        &self,
+        mut tree: Arc<Tree>,
+        claimed: Result<(), ClaimError>,
+    ) -> Option<(Prepared, Arc<Tree>)> {
+        if claimed.is_err() {
+            let refused = prepare(Arc::clone(&self.plan), Arc::clone(&tree), claimed).await;
+            return Some((refused, tree));
+        }
+
+        let mut was_cancelled = false;
+        let mut is_blocked = false;
+        let prepared = loop {
+            tokio::select! {
+                biased;
+                result = self.try_render(&tree) => match result {
+                    Ok(prepared) => break prepared,
+                    Err(HostFailure(cause)) => {
+                        self.update(|status| status.block(&cause));
+                        if !is_blocked {
+                            self.print(&format!("{cause}; retrying"));
+                        }
+                        is_blocked = true;
+                        sleep(RETRY_AFTER).await;
+                    }
+                },
+                // Cancel only once, so that a stream of changes neither starves a slow template nor hides a runaway one.
+                () = self.wait_for_newer_keys(), if !was_cancelled => {
+                    self.print("rendering cancelled, because the keys have changed");
+                    was_cancelled = true;
+                }
+            }
+            tree = self.feed.snapshot().await?;
+        };
+
+        if is_blocked {
+            self.update(HookStatus::unblock);
+        }
+
+        // After an error, the hook must not look up to date until the guard reports the failure.
+        if prepared.files.is_ok() {
+            self.update(|status| status.awaits_rendering = false);
+        }
+        Some((prepared, tree))
+    }
+
+    async fn try_render(&self, tree: &Arc<Tree>) -> Result<Prepared, HostFailure> {
+        look_up_host(&self.plan, tree, &self.client)
+            .await
+            .map_err(|error| {
+                HostFailure(format!(
+                    "cannot ask the etcd of this host for `host` ({error})"
+                ))
+            })?;
+
+        let prepared = tokio::select! {
+            biased;
+            prepared = prepare(Arc::clone(&self.plan), Arc::clone(tree), Ok(())) => prepared,
+            never = self.show_if_slow() => match never {},
+        };
+        if let Err(error) = &prepared.files
+            && matches!(**error, PrepareError::Lost(_))
+        {
+            return Err(HostFailure(error.to_string()));
+        }
+        Ok(prepared)
+    }
+
+    async fn show_if_slow(&self) -> Infallible {
+        sleep(SHOW_AFTER).await;
+        self.update(|status| status.awaits_rendering = true);
+        self.notify.report_soon();
+        pending().await
+    }
+
+    /// Waits until the keys have changed, and have then been quiet for the hook's `wait`.
+    async fn wait_for_newer_keys(&self) {
+        let earliest = Instant::now() + CANCEL_AFTER;
+        let mut feed = self.feed.state.clone();
+        let mut version = feed.borrow().version;
+        let mut next_change = async || {
+            let changed = feed
+                .wait_for(|state| state.version != version)
+                .await
+                .map(|state| state.version);
+            match changed {
+                Ok(newer) => version = newer,
+                Err(_) => pending().await,
+            }
+        };
+
+        next_change().await;
+        loop {
+            let quiet = self
+                .plan
+                .wait
+                .min
+                .max(earliest.saturating_duration_since(Instant::now()));
+            if timeout(quiet, next_change()).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn update<T>(&self, change: impl FnOnce(&mut HookStatus) -> T) {
+        self.notify.update(&self.plan.name, change);
+    }
+
+    fn print(&self, text: &str) {
+        (self.print)(Some(&self.plan.name), text);
+    }
+}

@@ -1,0 +1,234 @@
+//! Rendering all templates of a hook from one snapshot of the keys.
+
+use std::sync::{Arc, PoisonError};
+
+use tokio::task::{JoinError, spawn_blocking};
+
+use super::render::Templates;
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::reconcile::output::{Rendered, Signature};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::claim::ClaimError;
+use crate::agent::hook::reconcile::storage::origin::find_hold;
+use crate::agent::hook::reconcile::template::host::has_host_read;
+use crate::agent::hook::reconcile::template::sandbox::{self, Job, Rendering};
+use crate::agent::hook::status::Hold;
+use crate::client::{Client, RecordError};
+use crate::fleet::hook_keys::SOURCE_NAME;
+use crate::fleet::rollout::Gap;
+
+pub(crate) use super::render::PrepareError;
+
+/// The work of a hook.
+#[derive(Clone, Debug)]
+pub(crate) struct Prepared {
+    /// The index of the listing.
+    pub(crate) index: u64,
+    /// The digest of the listing; empty for a hook with templates.
+    pub(crate) tree: String,
+    /// The state of the listing; empty for a hook without `rollout`.
+    pub(crate) state: String,
+    /// Whether the key of the hook does not exist.
+    pub(crate) is_missing: bool,
+    /// Whether the listing may lack keys that the user may not read.
+    pub(crate) is_partial: bool,
+    /// The keys whose changes the hook would miss.
+    pub(crate) gap: Option<Gap>,
+    /// The reason why the hook must not act on these keys.
+    pub(crate) hold: Option<Hold>,
+    /// Whether these keys belong to another version of a hook from a key.
+    pub(crate) is_outdated: bool,
+    /// The files as they should be.
+    pub(crate) files: Result<Vec<Rendered>, Arc<PrepareError>>,
+    /// The warnings of the templates, which contain no values.
+    pub(crate) warnings: Vec<String>,
+    /// The digest of what is to be done: of the files, or of the error.
+    pub(crate) digest: String,
+    /// The files on disk before the templates were read.
+    pub(crate) signature: Signature,
+    /// The part that only a hook with `rollout` has.
+    pub(crate) sources: SourceCheck,
+}
+
+/// The result of reading a hook's file and keys again, for `rollout wait`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SourceCheck {
+    /// The digest of the hook's settings and template files.
+    pub(crate) digest: String,
+    /// The last request for a confirmation that the rendering answers.
+    pub(crate) confirmed: u64,
+    /// Whether a later request is open, because the hook's file has changed on disk.
+    pub(crate) is_outdated: bool,
+}
+
+impl SourceCheck {
+    /// Answers the request `probe`, unless that is `confirmed` already.
+    pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
+        // The text of a hook from a key counts among its values, so its changes are no edits.
+        if plan.hook.source.is_some() {
+            return Self {
+                digest: digest([SOURCE_NAME.as_bytes()]),
+                confirmed: probe,
+                is_outdated: false,
+            };
+        }
+
+        let templates = Templates::from_plan(plan);
+        let mut texts = vec![format!("{:?}", plan.hook)];
+        texts.extend(
+            templates
+                .read_each(None)
+                .flatten()
+                .map(|template| template.text),
+        );
+
+        let is_outdated = probe != confirmed && !plan.is_file_current();
+        Self {
+            digest: digest(texts.iter().map(String::as_bytes)),
+            confirmed: if is_outdated { confirmed } else { probe },
+            is_outdated,
+        }
+    }
+}
+
+impl Prepared {
+    /// Describes the result of a rendering. It reads the disk, and may hash all keys.
+    fn new(
+        plan: &StatePlan,
+        tree: &Tree,
+        signature: Signature,
+        rendering: Result<Rendering, PrepareError>,
+    ) -> Self {
+        let warnings = match &rendering {
+            Ok(rendering) => rendering.warnings.clone(),
+            Err(error) => error.warnings().to_vec(),
+        };
+        let files = rendering.map(|rendering| to_files(plan, rendering.texts));
+
+        let tree_digest = if plan.has_templates() {
+            String::new()
+        } else {
+            plan.digest_values(tree)
+        };
+        let digest = match &files {
+            Ok(files) if files.is_empty() => tree_digest.clone(),
+            Ok(files) => digest(files.iter().map(|file| file.content.as_bytes())),
+            Err(error) => digest([error.to_string().as_bytes()]),
+        };
+
+        Self {
+            index: tree.index,
+            tree: tree_digest,
+            is_outdated: plan.is_outdated_in(tree),
+            state: plan.at_once.map(|_| tree.to_state()).unwrap_or_default(),
+            is_missing: tree.parts()[0].is_missing(),
+            is_partial: tree.is_partial,
+            gap: tree.find_gap(),
+            hold: find_hold(plan, tree, files.as_deref().ok()),
+            files: files.map_err(Arc::new),
+            warnings,
+            digest,
+            signature,
+            sources: SourceCheck::default(),
+        }
+    }
+}
+
+/// Renders the templates. An error, also that of `claimed`, is in [`Prepared::files`]. Dropping the future ends the rendering.
+pub(crate) async fn prepare(
+    plan: Arc<StatePlan>,
+    tree: Arc<Tree>,
+    claimed: Result<(), ClaimError>,
+) -> Prepared {
+    try_prepare(&plan, &tree, claimed)
+        .await
+        .unwrap_or_else(|panic| {
+            let lost = PrepareError::Lost(panic.to_string());
+            Prepared::new(&plan, &tree, Signature::new(), Err(lost))
+        })
+}
+
+async fn try_prepare(
+    plan: &Arc<StatePlan>,
+    tree: &Arc<Tree>,
+    claimed: Result<(), ClaimError>,
+) -> Result<Prepared, JoinError> {
+    let (signature, job) = run_off_thread(plan, tree, |plan, tree| {
+        let signature = plan.signature();
+        let job = Templates::from_plan(plan).to_job(tree, plan.host.facts());
+        (signature, job)
+    })
+    .await?;
+
+    let rendering = match claimed.map_err(PrepareError::from).and(job) {
+        Ok(job) => run_job(plan, job, tree).await,
+        Err(error) => Err(error),
+    };
+
+    run_off_thread(plan, tree, |plan, tree| {
+        Prepared::new(plan, tree, signature, rendering)
+    })
+    .await
+}
+
+/// Runs a job with the verdicts of the hook's last rendering, and keeps the new ones.
+async fn run_job(
+    plan: &StatePlan,
+    mut job: Job,
+    tree: &Arc<Tree>,
+) -> Result<Rendering, PrepareError> {
+    let lock_verdicts = || {
+        plan.order_verdicts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    };
+
+    job.order_verdicts.clone_from(&lock_verdicts());
+    let rendering = sandbox::run(job, tree).await?;
+    lock_verdicts().clone_from(&rendering.order_verdicts);
+    Ok(rendering)
+}
+
+/// Does work on another thread, so that a slow disk or a large tree does not hold up the other hooks.
+async fn run_off_thread<T: Send + 'static>(
+    plan: &Arc<StatePlan>,
+    tree: &Arc<Tree>,
+    work: impl FnOnce(&StatePlan, &Tree) -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let plan = Arc::clone(plan);
+    let tree = Arc::clone(tree);
+    spawn_blocking(move || work(&plan, &tree)).await
+}
+
+fn to_files(plan: &StatePlan, texts: Vec<String>) -> Vec<Rendered> {
+    let files = plan
+        .files
+        .iter()
+        .zip(texts)
+        .map(|(file, content)| Rendered {
+            dest: file.dest.clone(),
+            content,
+            mode: file.mode,
+            owner: file.owner,
+        });
+    files.collect()
+}
+
+/// Updates the host's name and address if `vars` or a template needs them. Fails while the daemon has yet to respond.
+pub(crate) async fn look_up_host(
+    plan: &StatePlan,
+    tree: &Tree,
+    client: &Client,
+) -> Result<(), RecordError> {
+    let has_host_vars = plan.vars().iter().any(|key| key.is_per_host());
+    let reads_host = Templates::from_plan(plan)
+        .read_each(Some(tree))
+        .flatten()
+        .any(|template| has_host_read(&template.text));
+
+    if has_host_vars || reads_host {
+        plan.host.refresh(client).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,248 @@
+//! Reads the templates of a hook, and turns them into jobs for the `sandbox`, which compiles and renders them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::claim::ClaimError;
+use crate::agent::hook::reconcile::template::engine::Options;
+use crate::agent::hook::reconcile::template::host::HostFacts;
+use crate::agent::hook::reconcile::template::lint::find_bare_conditions;
+use crate::agent::hook::reconcile::template::sandbox::{
+    self, Job, JobTemplate, SandboxError, Task,
+};
+use crate::agent::hook::schema::directory::{HookError, read_safe_text};
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::template::{Syntax, Template, TemplateText};
+use crate::agent::hook::subject::Api;
+use crate::util::user_file;
+
+/// The reason why a hook has no files to write.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PrepareError {
+    /// The file of a template was refused.
+    #[error("{0}")]
+    Source(HookError),
+    #[error(
+        "the template key {0} has no value, or may not be read; set it, or correct `source-key`"
+    )]
+    MissingKey(String),
+    /// This key or file cannot be read, is too long, or is not text.
+    #[error("{0}: not usable as a template: {1}")]
+    Unusable(String, std::io::Error),
+    #[error("cannot render {0}")]
+    Render(SandboxError),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+    /// The host has failed, and not the keys or the templates. For example, it cannot start a process.
+    #[error("cannot render the templates: {0}")]
+    Lost(String),
+}
+
+impl PrepareError {
+    /// Returns a few words for a status line, if a template has called `fail` or has exceeded a limit.
+    pub(crate) fn fail_message(&self) -> Option<&str> {
+        let Self::Render(error) = self else {
+            return None;
+        };
+        error.summary()
+    }
+
+    /// Returns the warnings that a template had before it failed.
+    pub(crate) fn warnings(&self) -> &[String] {
+        let Self::Render(SandboxError::Template(error)) = self else {
+            return &[];
+        };
+        &error.warnings
+    }
+}
+
+impl From<SandboxError> for PrepareError {
+    fn from(error: SandboxError) -> Self {
+        match error {
+            SandboxError::Template(_) | SandboxError::Runaway(..) => Self::Render(error),
+            SandboxError::Unavailable(_) | SandboxError::Cancelled => Self::Lost(error.to_string()),
+        }
+    }
+}
+
+/// The templates of one hook.
+pub(crate) struct Templates<'h> {
+    pub(crate) hook_name: &'h str,
+    pub(crate) hook: &'h Hook,
+    /// The base of a relative `source`.
+    pub(crate) directory: &'h Path,
+    /// The variables for `env()` in templates that are not from keys.
+    pub(crate) environment: &'h BTreeMap<String, String>,
+    pub(crate) read_file: fn(&Path) -> Result<String, PrepareError>,
+}
+
+impl<'h> Templates<'h> {
+    /// Returns the templates of a hook of this host, whose files must be safe from other users.
+    pub(crate) fn from_plan(plan: &'h StatePlan) -> Self {
+        Self {
+            hook_name: &plan.name,
+            hook: &plan.hook,
+            directory: &plan.directory,
+            environment: &plan.variables,
+            read_file: |path| read_safe_text(path).map_err(PrepareError::Source),
+        }
+    }
+
+    /// Reads all templates, and returns the job that renders them.
+    pub(crate) fn to_job(&self, tree: &Tree, host: HostFacts) -> Result<Job, PrepareError> {
+        let vars = self.hook.files.vars.iter();
+        Ok(Job {
+            templates: self.read_each(Some(tree)).collect::<Result<_, _>>()?,
+            vars: vars.map(|key| key.as_str().to_owned()).collect(),
+            host,
+            task: Task::Render,
+            ..Job::default()
+        })
+    }
+
+    /// Reads each template. Without a tree, it skips those in keys.
+    pub(crate) fn read_each(
+        &self,
+        tree: Option<&Tree>,
+    ) -> impl Iterator<Item = Result<JobTemplate, PrepareError>> {
+        let templates = self.hook.templates.iter();
+        templates
+            .filter(move |template| tree.is_some() || !is_in_key(template))
+            .map(move |template| self.read(template, tree))
+    }
+
+    fn read(&self, template: &Template, tree: Option<&Tree>) -> Result<JobTemplate, PrepareError> {
+        let (name, text) = match &template.text {
+            TemplateText::File(path) => {
+                let path = self.directory.join(path);
+                (path.display().to_string(), (self.read_file)(&path)?)
+            }
+            TemplateText::Key(key) => {
+                let value = tree.and_then(|tree| tree.find(&clean(key))?.bytes());
+                let value = value.ok_or_else(|| PrepareError::MissingKey(key.clone()))?;
+                (key.clone(), decode_template(key, value)?)
+            }
+            TemplateText::Inline(text) => {
+                let name = format!(
+                    "{} (template of {})",
+                    self.hook_name,
+                    template.dest.display()
+                );
+                (name, text.clone())
+            }
+        };
+
+        // Whoever writes a key must not learn the environment of the service, which may have its credentials.
+        let environment = if is_in_key(template) {
+            self.hook.environment.iter().cloned().collect()
+        } else {
+            self.environment.clone()
+        };
+
+        let options = Options {
+            is_ansible: template.syntax == Syntax::Ansible,
+            is_strict: self.hook.files.is_strict,
+        };
+        Ok(JobTemplate {
+            name,
+            text,
+            options,
+            environment,
+        })
+    }
+}
+
+/// Checks the templates of a hook as far as that needs no keys, and returns the warnings.
+pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareError> {
+    let templates = Templates::from_plan(plan)
+        .read_each(None)
+        .collect::<Result<_, _>>()?;
+    Ok(compile(Task::Check, templates)?)
+}
+
+/// Returns notes about possible type mistakes, for a hook whose keys cannot be read. It must have passed [`check_templates`].
+pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
+    Templates::from_plan(plan)
+        .read_each(None)
+        .flatten()
+        .flat_map(|template| find_bare_conditions(&template.name, &template.text))
+        .collect()
+}
+
+/// Checks the value of a key as a template, and returns the warnings.
+pub(crate) fn check_stored_template(
+    key: &str,
+    value: &[u8],
+    options: Options,
+) -> Result<Vec<String>, PrepareError> {
+    Ok(compile_one(
+        Task::Check,
+        key,
+        decode_template(key, value)?,
+        options,
+    )?)
+}
+
+/// Checks the syntax and the limits of a template.
+pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), SandboxError> {
+    compile_one(Task::CheckSyntax, name, text.to_owned(), Options::default()).map(drop)
+}
+
+fn compile_one(
+    task: Task,
+    name: &str,
+    text: String,
+    options: Options,
+) -> Result<Vec<String>, SandboxError> {
+    compile(
+        task,
+        vec![JobTemplate {
+            name: name.to_owned(),
+            text,
+            options,
+            environment: BTreeMap::new(),
+        }],
+    )
+}
+
+/// Compiles templates, and returns their warnings. That needs the sandbox too, because the compiler evaluates constant expressions.
+pub(crate) fn compile(
+    task: Task,
+    templates: Vec<JobTemplate>,
+) -> Result<Vec<String>, SandboxError> {
+    let job = Job {
+        templates,
+        task,
+        ..Job::default()
+    };
+    let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
+    Ok(sandbox::run_blocking(&job, &no_keys)?.warnings)
+}
+
+fn is_in_key(template: &Template) -> bool {
+    matches!(template.text, TemplateText::Key(_))
+}
+
+/// Decodes the value of a key as the file of a template would be.
+fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
+    let text = user_file::read_bytes_from(value, user_file::SIZE_MAX).and_then(user_file::decode);
+    text.map_err(|error| PrepareError::Unusable(key.to_owned(), error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Like any program that embeds the library, the test program cannot be started as a child.
+    #[test]
+    fn templates_compile_in_a_program_without_the_sandbox() {
+        let needs_large_stack = format!("{{{{ {} 1 }}}}", "not ".repeat(1990));
+        check_syntax("t", &needs_large_stack).expect("it is valid");
+
+        let error = check_syntax("t", "a\n{% for %}").expect_err("it is not valid");
+        assert!(error.to_string().starts_with("t:2: "), "{error}");
+    }
+}

@@ -1,0 +1,111 @@
+//! The previous version of each rendered file, in the state directory: beside the file, a service would load it too.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+
+use super::record::RenderRecord;
+use super::unchecked::restore_old_files;
+use crate::agent::hook::reconcile::output::{self, NEW};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::host::atomic_file;
+
+/// The prefix of the backups that releases up to 0.2.0 kept beside the files.
+const OLD: &str = ".etcd-old-";
+
+/// Returns the path of a file's backup. None if that would copy the file from memory to a disk: it may hold a secret.
+pub(crate) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
+    let directory = plan.state.with_file_name("backups");
+    let mut path = directory.join(dest.strip_prefix("/").ok()?);
+    path.as_mut_os_string().push("~");
+    (!is_in_memory(dest) || is_in_memory(&plan.state)).then_some(path)
+}
+
+/// Returns whether the directory of a file is on a tmpfs.
+pub(crate) fn is_in_memory(file: &Path) -> bool {
+    statfs(&file.with_file_name(".")).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
+}
+
+/// Makes a copy of `source` the backup of `dest`, atomically and durably.
+pub(crate) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
+    let Some(path) = locate(plan, dest) else {
+        return Ok(());
+    };
+    let write = || {
+        // Only its own directory may have kept other users from the file.
+        let directory = path.parent().unwrap_or(&path);
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)?;
+        let temporary = atomic_file::reserve(output::to_temporary(&path, NEW))?;
+        output::copy(source, &temporary)?;
+        atomic_file::commit(&temporary, &path)
+    };
+    write().map_err(|error| {
+        io::Error::new(
+            error.kind(),
+            format!("cannot back it up as {}: {error}", path.display()),
+        )
+    })
+}
+
+/// Clears the directories of a hook's files of what a crash or an earlier release has left. Returns lines for the log.
+pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<String> {
+    let mut lines = Vec::new();
+    match restore_old_files(plan) {
+        Ok(false) => {}
+        Ok(true) => lines.push(String::from(
+            "restored the old files, because the hook ended before it had accepted the new ones",
+        )),
+        // The old files are among the temporary ones, so remove nothing.
+        Err(error) => return vec![format!("warning: {error}")],
+    }
+
+    let dests = plan.files.iter().map(|file| &file.dest);
+    for dest in dests.clone() {
+        if let Err(error) = output::remove_temporaries(dest) {
+            let dest = dest.display();
+            lines.push(format!(
+                "warning: cannot remove the temporary files of {dest}: {error}"
+            ));
+        }
+    }
+
+    let directories: BTreeSet<_> = dests
+        .chain(record.files.keys())
+        .filter_map(|dest| dest.parent())
+        .collect();
+    // A service also loads the backup of a file that no hook renders any more.
+    for entry in directories
+        .into_iter()
+        .flat_map(fs::read_dir)
+        .flatten()
+        .flatten()
+    {
+        let (path, name) = (entry.path(), entry.file_name());
+        let name = name.to_str().and_then(|name| name.strip_prefix(OLD));
+        let Some(name) = name.filter(|name| !["", ".", ".."].contains(name)) else {
+            continue;
+        };
+        let (dest, shown) = (path.with_file_name(name), path.display());
+        lines.push(match (move_old(plan, &dest, &path), locate(plan, &dest)) {
+            (Ok(()), Some(backup)) => format!("moved the backup {shown} to {}", backup.display()),
+            (Ok(()), None) => format!("removed the backup {shown}"),
+            (Err(error), _) => format!(
+                "warning: cannot move {shown} ({error}); remove it, since a service may load it"
+            ),
+        });
+    }
+    lines
+}
+
+fn move_old(plan: &StatePlan, dest: &Path, old: &Path) -> io::Result<()> {
+    let old = output::open(old)?.ok_or(io::ErrorKind::NotFound)?;
+    save(plan, dest, &old)?;
+    fs::remove_file(&*old)
+}

@@ -1,0 +1,64 @@
+//! One writer for each file: a hook locks its files in the state directory, which the hook services of a host share.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use super::record::RenderRecord;
+use crate::agent::hook::lock_file;
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::plan::StatePlan;
+
+/// A file that cannot be claimed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ClaimError {
+    /// The file, and the other hook.
+    #[error("{0} is also written by the hook {1}; give each hook a `dest` of its own")]
+    Taken(PathBuf, String),
+    #[error("cannot lock {0}: {1}")]
+    Lock(PathBuf, io::Error),
+}
+
+/// Claims all files of a hook, or none. The claims last until the returned files are closed.
+pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
+    let claims = plan.resolved_dests().into_iter().map(|dest| {
+        let path = to_path(plan, &dest);
+        match lock(&path, &plan.name) {
+            Ok(file) => Ok(file),
+            Err(TryLockError::WouldBlock) => Err(ClaimError::Taken(
+                dest,
+                fs::read_to_string(path).unwrap_or_default(),
+            )),
+            Err(TryLockError::Error(error)) => Err(ClaimError::Lock(path, error)),
+        }
+    });
+    claims.collect()
+}
+
+/// Returns whether another hook has written one of these files last, and has ended before its command succeeded.
+pub(crate) fn inherits_pending_command(plan: &StatePlan) -> bool {
+    plan.resolved_dests().into_iter().any(|dest| {
+        let path = to_path(plan, &dest);
+        let writer = fs::read_to_string(&path).unwrap_or_default();
+        if writer.is_empty() || writer == plan.name {
+            return false;
+        }
+
+        let state = plan.state.with_file_name(format!("{writer}.rendered"));
+        RenderRecord::peek(&state).is_command_pending && lock_file::lock(&path).is_ok()
+    })
+}
+
+fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {
+    let name = digest([dest.as_os_str().as_encoded_bytes()]);
+    plan.state.with_file_name(format!(".{name}.claim"))
+}
+
+fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {
+    let mut file = lock_file::lock(path)?;
+    // The name is only for the message of another hook.
+    let _ = file
+        .set_len(0)
+        .and_then(|()| file.write_all(hook.as_bytes()));
+    Ok(file)
+}

@@ -1,0 +1,184 @@
+//! Drift: the changes that other programs make to rendered files.
+//!
+//! The state file has the digest of each file as the hook last wrote it, so a change is also found after a restart.
+
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::backup::is_in_memory;
+use super::good::FileSet;
+use super::record::{Deviation, ForeignChange, RenderRecord};
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::output::{self, Rendered, Signature, WriteError};
+use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
+use crate::fleet::report::Drift;
+
+/// The files as this process last inspected them.
+#[derive(Default)]
+pub(crate) struct DriftDetector {
+    signature: Signature,
+    /// The digests with which the files were compared.
+    written: BTreeMap<PathBuf, String>,
+    /// The files that have existed, and whether they have had the template's `mode` and `owner`.
+    seen: BTreeMap<PathBuf, bool>,
+    /// Whether the last inspection has found drift that [`correct_attributes`] has yet to see.
+    pub(crate) needs_correction: bool,
+}
+
+impl DriftDetector {
+    /// Returns whether anything has changed since the last inspection.
+    pub(crate) fn is_outdated(&self, plan: &StatePlan, record: &RenderRecord) -> bool {
+        self.written != record.files || self.signature != plan.signature_of_files()
+    }
+
+    /// Reads the files, and returns the last foreign change of each. `now` is in seconds since 1970.
+    pub(crate) fn inspect(
+        &mut self,
+        plan: &StatePlan,
+        record: &RenderRecord,
+        now: u64,
+    ) -> BTreeMap<PathBuf, ForeignChange> {
+        // A rollback may restore an earlier `mode`, which is not the work of another program.
+        for (dest, had_attributes) in &mut self.seen {
+            *had_attributes &= self.written.get(dest) == record.files.get(dest);
+        }
+
+        self.signature = plan.signature_of_files();
+        self.written.clone_from(&record.files);
+
+        let mut changes = BTreeMap::new();
+        for file in &plan.files {
+            let found = record
+                .find_written(&file.dest)
+                .and_then(|written| self.find_change(file, written, now));
+            let known = record.drift.get(&file.dest).cloned();
+
+            if let Some(change) = merge(known, found, plan.leaves_edits()) {
+                changes.insert(file.dest.clone(), change);
+            }
+        }
+
+        self.needs_correction = changes.values().any(|change| !change.is_restored);
+        changes
+    }
+
+    fn find_change(&mut self, file: &FilePlan, written: &str, now: u64) -> Option<ForeignChange> {
+        let (deviation, time) = match file.dest.symlink_metadata() {
+            // Use ctime, because `cp -p` and rsync set an old mtime.
+            Ok(found) => (
+                self.compare(file, &found, written)?,
+                found.ctime().try_into().unwrap_or(now),
+            ),
+            Err(error)
+                if error.kind() == ErrorKind::NotFound && !self.is_lost_by_reboot(&file.dest) =>
+            {
+                (Deviation::Removed, now)
+            }
+            Err(_) => return None,
+        };
+
+        Some(ForeignChange {
+            deviation,
+            time,
+            is_restored: false,
+        })
+    }
+
+    fn compare(&mut self, file: &FilePlan, found: &Metadata, written: &str) -> Option<Deviation> {
+        let has_attributes = output::has_attributes(found, file.mode, file.owner);
+        let had_attributes = self.seen.entry(file.dest.clone()).or_default();
+        *had_attributes |= has_attributes;
+
+        if !found.is_file() {
+            return Some(Deviation::Removed);
+        }
+
+        let content = output::digest_file(&file.dest, found);
+        if content != written {
+            return Some(Deviation::Content(content));
+        }
+
+        // If the attributes have differed from the start, it may be the hook's file that was edited.
+        (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
+    }
+
+    /// Returns whether a file has been missing from a tmpfs since the hook started.
+    fn is_lost_by_reboot(&self, dest: &Path) -> bool {
+        !self.seen.contains_key(dest) && dest.ancestors().any(is_in_memory)
+    }
+}
+
+/// Returns whether `drift: report` protects the file on disk, because the hook has written this content before.
+pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
+    plan.leaves_edits()
+        && record.find_written(&file.dest) == Some(digest([file.content.as_bytes()]).as_str())
+        && file
+            .dest
+            .symlink_metadata()
+            .is_ok_and(|found| found.is_file())
+}
+
+/// Gives the files that have drifted their `mode` and `owner` back. That needs no turn, so a halt leaves no secret readable.
+pub(crate) fn correct_attributes(
+    plan: &StatePlan,
+    record: &RenderRecord,
+) -> Result<(), WriteError> {
+    let mut result = Ok(());
+    for file in &plan.files {
+        let Some(change) = record.drift.get(&file.dest) else {
+            continue;
+        };
+        let keeps_content = match change.deviation {
+            Deviation::Attributes => true,
+            Deviation::Content(_) => plan.leaves_edits(),
+            Deviation::Removed => false,
+        };
+        if change.is_restored || !keeps_content {
+            continue;
+        }
+
+        // A new `mode` or `owner` may be the very change that was rolled back.
+        if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
+            result = result.and(output::correct_attributes(
+                &file.dest, file.mode, file.owner,
+            ));
+        }
+    }
+    result
+}
+
+/// Lists the recorded changes for the hook's status.
+pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
+    let changes = record.drift.iter().map(|(dest, change)| Drift {
+        path: dest.display().to_string(),
+        time: change.time,
+        is_restored: change.is_restored,
+    });
+    changes.collect()
+}
+
+/// Returns the change to remember, given the recorded one and the one that is on disk now.
+fn merge(
+    known: Option<ForeignChange>,
+    found: Option<ForeignChange>,
+    leaves_edits: bool,
+) -> Option<ForeignChange> {
+    let Some(known) = known else {
+        return found;
+    };
+
+    match found {
+        // Keep the first time, because a failed check or a `chmod` also advances ctime.
+        Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
+        Some(found) => Some(found),
+        // Such an edit was reverted, or replaced by a new result. The hook has repaired nothing.
+        None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
+        None => Some(ForeignChange {
+            is_restored: true,
+            ..known
+        }),
+    }
+}

@@ -1,0 +1,408 @@
+//! The last good files of a hook with `on-failure: rollback`: one JSON file, `NAME.good`, beside its state file.
+//!
+//! The backups do not serve: they may have the changes of other programs, and are not replaced as a set.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, symlink};
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+
+use super::backup;
+use super::lineage::{Contents, Lineage};
+use super::record::RenderRecord;
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::output::{self, NEW, Rendered, WriteError};
+use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
+use crate::agent::hook::reconcile::template::text::TEXT_BYTES_MAX;
+use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
+use crate::host::extended_attributes::ExtendedAttributes;
+
+/// The number of the format.
+const FORMAT: u32 = 1;
+
+/// The files of a hook at one time, by path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileSet {
+    format: u32,
+    files: BTreeMap<PathBuf, Entry>,
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    lineage: Lineage,
+}
+
+/// A directory entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Entry {
+    Absent,
+    Link(PathBuf),
+    File {
+        base64: String,
+        mode: u32,
+        user: u32,
+        group: u32,
+        /// None from 0.2.0, which also ignores it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        extended: Option<StoredAttributes>,
+    },
+}
+
+/// The stored form of [`ExtendedAttributes`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct StoredAttributes {
+    values: BTreeMap<String, Vec<u8>>,
+    flags: u32,
+}
+
+impl FileSet {
+    /// Reads the files of a hook as they are.
+    pub(crate) fn capture(plan: &StatePlan) -> Result<Self, WriteError> {
+        let mut set = Self::default();
+        set.complete(plan, &RenderRecord::default())?;
+        Ok(set)
+    }
+
+    /// Reads the last good files. Where the hook has kept none yet, the present file counts as good.
+    pub(crate) fn load(plan: &StatePlan, record: &RenderRecord) -> Result<Self, WriteError> {
+        let path = plan.good_path();
+        let mut set = match fs::read(&path) {
+            Ok(bytes) => Self::parse(&bytes),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+        .map_err(|error| WriteError::reading(&path, error))?;
+        set.files
+            .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
+        set.complete(plan, record)?;
+        // Later files may have passed while the disk was too full to keep them.
+        if !record.is_command_pending
+            && !set.has_digests(&record.files)
+            && let Ok(present) = Self::capture(plan)
+            && present.has_digests(&record.files)
+        {
+            return Ok(present);
+        }
+        Ok(set)
+    }
+
+    fn parse(bytes: &[u8]) -> io::Result<Self> {
+        let set = serde_json::from_slice::<Self>(bytes).ok();
+        set.filter(|set| set.format == FORMAT).ok_or_else(|| {
+            io::Error::other(
+                "it is damaged or of a later release; remove it to take the present files as the last good ones",
+            )
+        })
+    }
+
+    /// Makes these the last good files, durably.
+    pub(crate) fn save(&self, plan: &StatePlan) -> Result<(), WriteError> {
+        let path = plan.good_path();
+        let write = || {
+            let bytes = serde_json::to_vec(self)?;
+            if fs::read(&path).is_ok_and(|found| found == bytes) {
+                return Ok(());
+            }
+            atomic_file::write(&path, &bytes, atomic_file::PRIVATE).map(drop)
+        };
+        write().map_err(|error| WriteError::new(&path, error))
+    }
+
+    /// Adds the files that it lacks, as they are. For one whose command has yet to succeed, it takes the backup.
+    fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
+        self.format = FORMAT;
+        for file in &plan.files {
+            if let Some(good) = self.files.get_mut(&file.dest) {
+                // A rollback must not undo a `chmod` or `setfacl` since the file has passed.
+                if !record.is_command_pending
+                    && let Ok(found) = Entry::read(&file.dest)
+                    && found.has_content_of(good)
+                {
+                    *good = found;
+                }
+                continue;
+            }
+            let mut entry = Entry::read(&file.dest)?;
+            let working = record.working.get(&file.dest);
+            if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
+                let backup = backup::locate(plan, &file.dest);
+                entry = backup.map_or(Ok(entry), |path| Entry::read(&path))?;
+            }
+            self.files.insert(file.dest.clone(), entry);
+        }
+        Ok(())
+    }
+
+    /// Replaces the content of a file by the rendered one, so that the edit of another program never counts as good.
+    pub(crate) fn set_content(&mut self, file: &Rendered) {
+        if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
+            *base64 = STANDARD.encode(&file.content);
+        }
+    }
+
+    /// Drops the files that `drift: report` protects: the hook last wrote this content, and another program has edited it.
+    pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
+        if plan.leaves_edits() {
+            self.files.retain(|dest, good| {
+                let written = record.find_written(dest);
+                let was_written = written.is_some_and(|digest| good.has(digest));
+                let is_edited = match Entry::read(dest) {
+                    Ok(found @ Entry::File { .. }) => !found.has_content_of(good),
+                    Ok(Entry::Absent | Entry::Link(_)) | Err(_) => false,
+                };
+                !(was_written && is_edited)
+            });
+        }
+        self
+    }
+
+    /// Returns the digests of its files. The digest of a link or of a missing file is empty.
+    pub(crate) fn to_digests(&self) -> BTreeMap<PathBuf, String> {
+        let files = self.files.iter();
+        files
+            .map(|(dest, entry)| (dest.clone(), entry.to_digest().unwrap_or_default()))
+            .collect()
+    }
+
+    /// Makes these files, which a `state` of the keys has rendered, the successor of the `previous` good ones.
+    pub(crate) fn follow(&mut self, previous: Self, state: &str) {
+        let replaced = previous.to_contents();
+        self.lineage = previous.lineage;
+        if replaced != self.to_contents() {
+            self.lineage.replace_files(replaced);
+        }
+        self.lineage.add_state(state);
+    }
+
+    /// Keeps the earlier files only if they have the `proven` state, and are a way back from the `wanted` digests.
+    pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
+        self.lineage.keep_proven(proven);
+        if self
+            .clone()
+            .into_earlier()
+            .is_none_or(|earlier| earlier.has_digests(wanted))
+        {
+            self.lineage.keep_proven(None);
+        }
+    }
+
+    /// Returns the earlier files with the present modes and owners. There are none if the hook has had other files since.
+    pub(crate) fn into_earlier(mut self) -> Option<Self> {
+        let (lineage, mut contents) = self.lineage.into_earlier()?;
+        self.lineage = lineage;
+
+        for (dest, entry) in &mut self.files {
+            let Entry::File { base64, .. } = entry else {
+                return None;
+            };
+            *base64 = contents.remove(dest)?;
+        }
+        contents.is_empty().then_some(self)
+    }
+
+    fn to_contents(&self) -> Contents {
+        let contents = self.files.iter().filter_map(|(dest, entry)| match entry {
+            Entry::File { base64, .. } => Some((dest.clone(), base64.clone())),
+            Entry::Absent | Entry::Link(_) => None,
+        });
+        contents.collect()
+    }
+
+    /// Returns whether a file last passed with another `mode` or `owner` than its template has now.
+    pub(crate) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
+        let saved = fs::read(plan.good_path()).and_then(|bytes| Self::parse(&bytes));
+        let Some(Entry::File {
+            mode, user, group, ..
+        }) = saved.unwrap_or_default().files.remove(&file.dest)
+        else {
+            return false;
+        };
+
+        file.mode.is_some_and(|wanted| wanted != mode)
+            || file.owner.user.is_some_and(|wanted| wanted != user)
+            || file.owner.group.is_some_and(|wanted| wanted != group)
+    }
+
+    /// Returns whether none of its files exists.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.files.values().all(|entry| *entry == Entry::Absent)
+    }
+
+    /// Returns whether its files have these digests, by path.
+    pub(crate) fn has_digests(&self, digests: &BTreeMap<PathBuf, String>) -> bool {
+        let mut files = self.files.iter();
+        files.all(|(dest, entry)| digests.get(dest).is_some_and(|digest| entry.has(digest)))
+    }
+
+    /// Returns whether each of its files has the same content in `other`.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        self.files.iter().all(|(dest, entry)| {
+            let found = other.files.get(dest);
+            found.is_some_and(|found| found.has_content_of(entry))
+        })
+    }
+
+    /// Puts its files in place, durably. A failure does not keep the other files from being restored.
+    pub(crate) fn restore(&self) -> Result<(), WriteError> {
+        let results = self.files.iter().map(|(dest, entry)| {
+            if Entry::read(dest).is_ok_and(|found| found == *entry) {
+                return Ok(());
+            }
+            entry
+                .write(dest)
+                .map_err(|error| WriteError::new(dest, error))
+        });
+        results.collect::<Vec<_>>().into_iter().collect()
+    }
+}
+
+impl Entry {
+    fn read(dest: &Path) -> Result<Self, WriteError> {
+        match Self::try_read(dest) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::Absent),
+            read => read.map_err(|error| WriteError::reading(dest, error)),
+        }
+    }
+
+    fn try_read(dest: &Path) -> io::Result<Self> {
+        let path = output::open(dest)?.ok_or(ErrorKind::NotFound)?;
+        let found = fs::symlink_metadata(&*path)?;
+        if found.is_symlink() {
+            return fs::read_link(&*path).map(Self::Link);
+        }
+        if found.len() > TEXT_BYTES_MAX as u64 {
+            return Err(io::Error::other(
+                "it is too large to keep for a rollback; move it away",
+            ));
+        }
+        Ok(Self::File {
+            base64: STANDARD.encode(output::read_file(&path)?),
+            mode: found.mode() & MODE_BITS,
+            user: found.uid(),
+            group: found.gid(),
+            extended: output::read_extended(&path)?
+                .map(|ExtendedAttributes { values, flags }| StoredAttributes { values, flags }),
+        })
+    }
+
+    fn write(&self, dest: &Path) -> io::Result<()> {
+        let path = output::open(dest)?.ok_or_else(|| output::missing_directory(dest))?;
+        let new = atomic_file::reserve(output::to_temporary(&path, NEW))?;
+        match self {
+            Self::Absent => atomic_file::remove_if_exists(&path)?,
+            Self::Link(target) => {
+                symlink(target, &new)?;
+                fs::rename(&new, &*path)?;
+            }
+            Self::File {
+                base64,
+                mode,
+                user,
+                group,
+                extended,
+            } => {
+                let content = STANDARD
+                    .decode(base64.as_bytes())
+                    .map_err(io::Error::other)?;
+                let (user, group) = (Some(*user), Some(*group));
+                let attributes = Attributes {
+                    mode: *mode,
+                    owner: Owner { user, group },
+                    chown: Chown::IfPermitted,
+                };
+                let extended = match extended.clone() {
+                    None => output::read_extended(&path)?,
+                    Some(StoredAttributes { values, flags }) => {
+                        Some(ExtendedAttributes { values, flags })
+                    }
+                };
+                match atomic_file::create_with(&new, &content[..], attributes, extended.as_ref()) {
+                    Ok(_) => output::install(&new, &path)?,
+                    // The bad file has the only blocks left. A rollback that is cut short is repeated.
+                    Err(error)
+                        if atomic_file::is_full(&error)
+                            && path
+                                .symlink_metadata()
+                                .is_ok_and(|found| found.is_file() && found.nlink() == 1) =>
+                    {
+                        atomic_file::allocate(&path, content.len()).map_err(|_| error)?;
+                        atomic_file::overwrite(&path, &content[..], attributes)?;
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        atomic_file::sync_directory_of(&path)
+    }
+
+    /// Returns whether it is a file with this digest.
+    fn has(&self, expected: &str) -> bool {
+        self.to_digest().as_deref() == Some(expected)
+    }
+
+    fn to_digest(&self) -> Option<String> {
+        let Self::File { base64, .. } = self else {
+            return None;
+        };
+        let content = STANDARD.decode(base64.as_bytes()).ok()?;
+        Some(digest([&content[..]]))
+    }
+
+    fn has_content_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::File { base64: one, .. }, Self::File { base64: other, .. }) => one == other,
+            _ => self == other,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extended_attributes_are_written_as_they_are_read() {
+        let fixture = include_str!("../../../../../tests/data/hook-state/extended.good");
+        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        assert_eq!(
+            serde_json::to_string(&set).expect("JSON"),
+            fixture.trim_end()
+        );
+    }
+
+    #[test]
+    fn the_earlier_files_are_kept_only_while_they_alone_are_proven() {
+        let fixture = include_str!("../../../../../tests/data/hook-state/lineage.good");
+        let to_digests =
+            |text: &str| BTreeMap::from([(PathBuf::from("/etc/app"), digest([text.as_bytes()]))]);
+
+        for (proven, wanted, expected) in [
+            (Some("v1+directories"), "three", Some("one")),
+            (Some("v1"), "one", None),
+            (Some("v2"), "three", None),
+            (Some("unknown"), "three", None),
+            (None, "three", None),
+        ] {
+            let mut set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+            set.keep_proven(proven, &to_digests(wanted));
+            let earlier = set.into_earlier().map(|earlier| earlier.to_digests());
+            assert_eq!(earlier, expected.map(to_digests), "{proven:?}, {wanted}");
+        }
+    }
+
+    #[test]
+    fn format_1_is_read_and_a_later_one_is_refused() {
+        let fixture = include_str!("../../../../../tests/data/hook-state/app.good");
+        let set = FileSet::parse(fixture.as_bytes()).expect("format 1");
+        let entries: Vec<_> = set.files.values().collect();
+        assert!(entries[0].has(&digest([b"PORT=80\n".as_slice()])));
+        let link = Entry::Link(PathBuf::from("../run/app.env"));
+        assert_eq!(entries[1..], [&link, &Entry::Absent]);
+        let written = serde_json::to_string(&set).expect("JSON");
+        assert_eq!(written, fixture.trim_end());
+        assert!(FileSet::parse(fixture.replace(":1,", ":2,").as_bytes()).is_err());
+    }
+}

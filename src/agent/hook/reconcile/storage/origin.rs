@@ -1,0 +1,194 @@
+//! The cluster that a hook with templates follows, and the keys that it has found there: `NAME.origin`, beside its state file.
+//!
+//! It is written before the hook acts, so it also covers files whose command has not succeeded.
+
+use std::path::PathBuf;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use super::drift::is_left_alone;
+use super::record::RenderRecord;
+use crate::agent::hook::event::relist::RESTORED_INDEX_MIN;
+use crate::agent::hook::event::state::replace_file;
+use crate::agent::hook::reconcile::keys::tree::{Tree, is_within};
+use crate::agent::hook::reconcile::output::Rendered;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::status::Hold;
+use crate::util::user_file::excerpt;
+
+/// The number of the format.
+const FORMAT: u32 = 1;
+
+/// The number of keys that are recorded for each key of the hook; of more, an evenly spaced sample is.
+const KEYS_MAX: usize = 1000;
+
+/// The source of a rendering.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    format: u32,
+    cluster: Option<String>,
+    is_oxetcd: bool,
+    keys: Vec<String>,
+}
+
+impl Origin {
+    /// Records that the hook follows the cluster of this tree. Writes only if that or the names of the keys have changed.
+    pub(crate) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
+        let sample = tree.parts().iter().flat_map(|part| {
+            let keys = part.list_keys();
+            let step = keys.len().div_ceil(KEYS_MAX).max(1);
+            keys.into_iter().step_by(step)
+        });
+        let origin = Self {
+            format: FORMAT,
+            cluster: tree.cluster.clone(),
+            is_oxetcd: tree.is_oxetcd,
+            keys: sample.map(String::from).collect(),
+        };
+        if Self::load(plan).as_ref() != Some(&origin) {
+            replace_file(&to_path(plan), &serde_json::to_string(&origin)?)?;
+        }
+        Ok(())
+    }
+
+    fn load(plan: &StatePlan) -> Option<Self> {
+        Self::parse(&fs::read(to_path(plan)).ok()?)
+    }
+
+    fn parse(bytes: &[u8]) -> Option<Self> {
+        let origin: Self = serde_json::from_slice(bytes).ok()?;
+        (origin.format == FORMAT).then_some(origin)
+    }
+}
+
+/// Returns why a hook must not act on a tree. `files` are rendered from it; none after an error.
+pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
+    if !plan.has_templates() {
+        return None;
+    }
+    let record: RenderRecord = serde_json::from_slice(&fs::read(&plan.state).ok()?).ok()?;
+    let has_acted = record.index > 0 || record.is_command_pending;
+    if !has_acted || record.key != plan.subject.label() {
+        return None;
+    }
+    let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
+    let is_same = |file: &Rendered| file.is_in_place() || is_left_alone(plan, &record, file);
+    let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));
+    (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
+}
+
+fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Option<Hold> {
+    let cluster = tree.cluster.as_deref();
+    let known = origin.map_or(&record.cluster, |origin| &origin.cluster);
+    let is_another = known
+        .as_deref()
+        .zip(cluster)
+        .is_some_and(|(known, found)| known != found);
+    // etcd derives the id from the list of members, so only the index shows that they were reinstalled.
+    let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
+    if !is_another && !is_rewound {
+        return None;
+    }
+    let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
+    let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
+    // A successor has got its keys at once, and a permanent key is from an operator. Announcers bring the others back one
+    // by one, so a load balancer waits for all of them.
+    let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
+    let hold = Hold {
+        cluster: cluster.unwrap_or_default().to_owned(),
+        ..Hold::default()
+    };
+    let Some(origin) = origin else {
+        // Releases up to 0.2.0 did not record the keys, so any key may be one of them.
+        return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
+    };
+    // Each key of the hook must be back: settings from git do not stand for the passwords.
+    let mut missing = Vec::new();
+    for part in tree.parts() {
+        let keys = origin
+            .keys
+            .iter()
+            .map(String::as_str)
+            .filter(|key| is_within(key, &part.root));
+        if !keys.clone().any(suffices) {
+            missing.extend(keys.filter(|key| tree.find(key).is_none()));
+        }
+    }
+    let first: &str = missing.first().copied()?;
+    Some(Hold {
+        expected: origin.keys.len(),
+        missing: missing.len(),
+        example: Some(excerpt(first)),
+        ..hold
+    })
+}
+
+fn to_path(plan: &StatePlan) -> PathBuf {
+    plan.state.with_extension("origin")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Node;
+
+    #[test]
+    fn only_keys_that_expire_must_all_be_back() {
+        let fixture = include_str!("../../../../../tests/data/hook-state/app.origin");
+        let parse = |text: &str| Origin::parse(text.as_bytes());
+        let (own, of_etcd) = (parse(fixture), parse(&fixture.replace("true", "false")));
+        assert_eq!(
+            serde_json::to_string(&own).expect("JSON"),
+            fixture.trim_end()
+        );
+        assert_eq!(parse(&fixture.replace(":1,", ":2,")), None);
+        let record = RenderRecord {
+            cluster: Some(String::from("c1")),
+            index: 7,
+            ..RenderRecord::default()
+        };
+        // The TTLs of the keys and of their directory.
+        let (permanent, announced, in_expiring) = ([None, None], [Some(9), None], [None, Some(9)]);
+        // The fewest keys of the two with which the hook goes on.
+        for (origin, cluster, index, [ttl, directory_ttl], needed) in [
+            (&own, "c1", 9, announced, Some(0)),
+            (&own, "c1", 3, announced, Some(1)),
+            (&own, "c2", 3, announced, Some(2)),
+            (&own, "c2", 9, announced, Some(2)),
+            (&own, "c2", 9, in_expiring, Some(2)),
+            (&own, "c2", 9, permanent, Some(1)),
+            (&own, "c2", RESTORED_INDEX_MIN, announced, Some(1)),
+            (&of_etcd, "c2", 9, announced, Some(1)),
+            (&None, "c1", 9, announced, Some(0)),
+            (&None, "c2", 9, announced, None),
+            (&None, "c2", 9, permanent, Some(1)),
+            (&None, "c2", RESTORED_INDEX_MIN, announced, Some(1)),
+        ] {
+            let goes_on = |count: &usize| {
+                let file = |key: &str| Node {
+                    key: key.to_owned(),
+                    value: Some(String::new()),
+                    ttl,
+                    ..Node::default()
+                };
+                let nodes = ["/app/a", "/app/b"].map(file)[..*count].to_vec();
+                let root = Node {
+                    key: String::from("/app"),
+                    dir: true,
+                    ttl: directory_ttl,
+                    nodes,
+                    ..Node::default()
+                };
+                let mut tree = Tree::new("/app", index, Some(root));
+                (tree.cluster, tree.is_oxetcd) = (Some(cluster.to_owned()), true);
+                compare(origin.as_ref(), &record, &tree).is_none()
+            };
+            assert_eq!(
+                (0..=2).find(goes_on),
+                needed,
+                "{origin:?} {cluster} {index} {ttl:?} {directory_ttl:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! The state file of a hook by state: what it has done last, in JSON.
+//!
+//! Format 1 has no number. Format 2 adds `format` and `progress`, and is only written by a guarded hook.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::agent::hook::event::state::{Lock, StateError, replace_file};
+use crate::agent::hook::reconcile::plan::{RETRY, StatePlan};
+use crate::agent::hook::schema::directory::check_private_file;
+use crate::agent::hook::schema::file::KeySource;
+use crate::agent::rollout::Progress;
+use crate::agent::services::LocalService;
+use crate::fleet::rollout::Phase;
+use crate::host::atomic_file;
+
+/// The number of the newest format.
+const FORMAT: u32 = 2;
+
+/// The value of `verified` for a hook without `verify`.
+pub(crate) const NO_VERIFY: &str = "none";
+
+/// The last result of a hook.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, expecting = "struct Record")]
+pub(crate) struct RenderRecord {
+    /// The number of the format; none for 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) format: Option<u32>,
+    /// The key it watches; a v3 key follows `v3:`.
+    pub(crate) key: String,
+    /// The id of the cluster, if a member has told it.
+    pub(crate) cluster: Option<String>,
+    /// The index of the listing.
+    pub(crate) index: u64,
+    /// The digest of the listing.
+    pub(crate) tree: String,
+    /// The digests of the files it has written, by path. A digest is empty while the file is being replaced.
+    pub(crate) files: BTreeMap<PathBuf, String>,
+    /// Whether files were replaced and the command has not succeeded since.
+    pub(crate) is_command_pending: bool,
+    /// While the command is pending, the digests that the replaced files had before. Only such a file becomes a backup.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) working: BTreeMap<PathBuf, String>,
+    /// Whether the listing is known to have had all keys.
+    pub(crate) was_whole: bool,
+    /// The step that a guarded hook has reached.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) progress: Option<Progress>,
+    /// While the command is pending, the services that the host announced before. 0.2.0 ignores them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) services: Vec<LocalService>,
+    /// The digest of a try that was stopped after its command had succeeded. 0.2.0 ignores it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) holding: Option<String>,
+    /// The last change of each file by another program. 0.3.0 ignores them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) drift: BTreeMap<PathBuf, ForeignChange>,
+    /// The digest of the last `verify` that has passed. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) verified: Option<String>,
+    /// The digest of the hook's file and local templates when they last passed. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) sources: Option<String>,
+    /// The digest of the command and the checks when they last ran and passed. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) commands: Option<String>,
+    /// The version that last passed, of a hook from a key. Releases before 0.4.0 ignore it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hook: Option<KeySource>,
+    /// Whether the hook had passed before its key was edited.
+    #[serde(skip)]
+    pub(crate) had_other_key: bool,
+}
+
+/// A change of a rendered file by another program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ForeignChange {
+    pub(crate) deviation: Deviation,
+    /// Seconds since 1970.
+    pub(crate) time: u64,
+    pub(crate) is_restored: bool,
+}
+
+/// The way in which a file differs from the one that the hook has written.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Deviation {
+    /// Its content has this digest.
+    Content(String),
+    /// It is missing, or no longer a regular file.
+    Removed,
+    /// It lacks the template's `mode` or `owner`.
+    Attributes,
+}
+
+/// The reason why a hook cannot be asked for another try.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RetryError {
+    #[error("cannot use {0}: {1} (is it a hook with templates that has run on this host?)")]
+    File(PathBuf, io::Error),
+    #[error("the hook {0} has not rolled back; see etcdctl hook status")]
+    NotRolledBack(String),
+    #[error(
+        "the hook {0} has `rollout`, so its state is halted for all hosts; for its `rollout resume` command, see etcdctl rollout status"
+    )]
+    Halted(String),
+}
+
+impl RenderRecord {
+    /// Reads a state file without its lock. One that is missing, damaged or open to other users counts as empty.
+    pub(crate) fn peek(path: &Path) -> Self {
+        if check_private_file(path).is_err() {
+            return Self::default();
+        }
+        serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// Takes the format that the hook needs. Last good files that were not kept up to date are removed.
+    pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
+        let had_good = plan.good_path().exists();
+        if self.format.is_none() || !plan.rolls_back {
+            atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
+        }
+
+        // An unguarded hook had no `verify`, so its first one counts as an edit.
+        if self.format.is_none() && plan.is_guarded() {
+            self.verified = Some(NO_VERIFY.to_owned());
+        }
+        self.format = plan.is_guarded().then_some(FORMAT);
+        // Progress that counts on good files is void without them; a pending command still runs.
+        if !plan.is_guarded() || had_good && !plan.rolls_back {
+            self.progress = None;
+        }
+        // Such a change has touched no file, or has passed. Its turn may have been given back.
+        if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
+            self.progress = Some(Progress::Settled);
+        }
+        if plan.at_once.is_none() {
+            self.services.clear();
+        }
+        Ok(())
+    }
+
+    /// Returns the digest of a file as the hook last wrote it, if that is known.
+    pub(crate) fn find_written(&self, dest: &Path) -> Option<&str> {
+        let digest = self.files.get(dest).map(String::as_str);
+        digest.filter(|digest| !digest.is_empty())
+    }
+
+    /// Forgets the digests of the files that are about to get `next`, so that a crash does not make them look like drift.
+    pub(crate) fn forget_replaced(&mut self, next: &BTreeMap<PathBuf, String>) {
+        for (dest, digest) in &mut self.files {
+            if next.get(dest).is_some_and(|next| next != digest) {
+                digest.clear();
+            }
+        }
+    }
+
+    pub(crate) fn has_never_passed(&self) -> bool {
+        self.index == 0 && !self.was_whole
+    }
+
+    /// Ends a change or a rollback.
+    pub(crate) fn end_command(&mut self) {
+        (self.is_command_pending, self.holding) = (false, None);
+        self.working.clear();
+        self.services.clear();
+    }
+
+    pub(crate) fn has_rolled_back(&self) -> bool {
+        matches!(
+            self.progress,
+            Some(Progress::Undone {
+                phase: Phase::RolledBack,
+                ..
+            })
+        )
+    }
+}
+
+/// Asks the hook with this state directory to try the state again that it has rolled back.
+pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryError> {
+    let path = directory.join(format!("{name}.rendered"));
+    let bytes = std::fs::read(&path).map_err(|error| RetryError::File(path.clone(), error))?;
+    let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
+    if !record.has_rolled_back() {
+        return Err(RetryError::NotRolledBack(name.to_owned()));
+    }
+    // Only a rollout names its states.
+    if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
+        return Err(RetryError::Halted(name.to_owned()));
+    }
+    let path = path.with_extension(RETRY);
+    let written = replace_file(&path, "");
+    written
+        .map(drop)
+        .map_err(|error| RetryError::File(path, error))
+}
+
+/// The state file, locked by this process.
+pub(crate) struct RecordFile {
+    path: PathBuf,
+    _lock: Lock,
+}
+
+impl RecordFile {
+    /// Lock the file and read it. A file that is damaged, or about another key, counts as missing: the hook then
+    /// compares what it renders with the files that exist. A pending command stays so for another key.
+    ///
+    /// # Errors
+    ///
+    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has the lock,
+    /// [`StateError::Later`] if a later release has written the file.
+    pub(crate) fn open(path: &Path, key: &str) -> Result<(Self, RenderRecord), StateError> {
+        let lock = Lock::take(path)?;
+        let text = std::fs::read_to_string(path).unwrap_or_default();
+        let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        if json["format"].as_u64() > Some(FORMAT.into()) {
+            return Err(StateError::Later(path.to_owned()));
+        }
+        let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
+
+        // A hook from a key stays the same hook when a new version has another first key.
+        if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
+            record.key = key.to_owned();
+        }
+        if record.key != key {
+            record = RenderRecord {
+                had_other_key: !record.has_never_passed(),
+                services: record.services,
+                format: record.format,
+                key: String::from(key),
+                is_command_pending: record.is_command_pending,
+                working: record.working,
+                progress: record.progress.filter(|_| record.is_command_pending),
+                ..RenderRecord::default()
+            };
+        }
+        let file = Self {
+            path: path.to_owned(),
+            _lock: lock,
+        };
+        Ok((file, record))
+    }
+
+    /// Replace the file. Blocks until the new one is synced.
+    ///
+    /// # Errors
+    ///
+    /// The system's error if the new file cannot be written, synced or renamed.
+    pub(crate) fn save(&self, record: &RenderRecord) -> io::Result<()> {
+        let mut text = serde_json::to_string(record)?;
+        text.push('\n');
+        let ends_change = !record.is_command_pending
+            && matches!(
+                record.progress,
+                Some(Progress::Settled | Progress::Undone { .. })
+            );
+        match replace_file(&self.path, &text) {
+            // The turn lasts until this is saved. If the write is torn, the file counts as missing.
+            Err(error) if ends_change && atomic_file::is_full(&error) => {
+                atomic_file::overwrite_json(&self.path, &text)
+                    .map_err(|_| error)?
+                    .sync_data()
+            }
+            saved => saved.map(drop),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_formats_are_written_as_they_are_read_and_a_later_one_is_refused() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("app.rendered");
+        let first = include_str!("../../../../../tests/data/hook-state/format-1.rendered");
+        let second = include_str!("../../../../../tests/data/hook-state/format-2.rendered");
+        let services = include_str!("../../../../../tests/data/hook-state/services.rendered");
+        let drift = include_str!("../../../../../tests/data/hook-state/drift.rendered");
+        for text in [first, drift, services]
+            .into_iter()
+            .chain(second.split_inclusive('\n'))
+        {
+            std::fs::write(&path, text).expect("written");
+            let (file, record) = RecordFile::open(&path, "/app").expect("read");
+            assert_eq!(record.has_rolled_back(), text.contains("rolled-back"));
+            file.save(&record).expect("saved");
+            assert_eq!(std::fs::read_to_string(&path).expect("text"), text);
+        }
+        std::fs::write(&path, r#"{"format":3,"key":[]}"#).expect("written");
+        assert!(matches!(
+            RecordFile::open(&path, "/app"),
+            Err(StateError::Later(_))
+        ));
+    }
+
+    #[test]
+    fn a_record_is_read_back_for_the_same_key() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("a.rendered");
+        let (file, mut record) = RecordFile::open(&path, "/a").expect("a new one");
+        assert_eq!(record.index, 0);
+        record.index = 7;
+        record
+            .files
+            .insert(PathBuf::from("/x"), String::from("digest"));
+        file.save(&record).expect("saved");
+        assert!(matches!(
+            RecordFile::open(&path, "/a"),
+            Err(StateError::InUse(_))
+        ));
+        drop(file);
+        assert_eq!(RecordFile::open(&path, "/a").expect("read").1, record);
+        assert_eq!(RecordFile::open(&path, "/b").expect("read").1.index, 0);
+        std::fs::write(&path, "{").expect("written");
+        assert_eq!(RecordFile::open(&path, "/a").expect("read").1.index, 0);
+    }
+}

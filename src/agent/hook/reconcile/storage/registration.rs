@@ -1,0 +1,186 @@
+//! The registrations of this host's hooks in rollouts, as the state directory notes them.
+//!
+//! A hook writes its note, `.DIGEST.rollout`, before its first request. The note outlives the hook's file, so that the hook
+//! service can end the registration of a hook that was removed or changed, also while it was not running.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::record::RenderRecord;
+use crate::agent::hook::PrintLine;
+use crate::agent::hook::event::state::{Lock, StateError, replace_file};
+use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::schema::directory::HookDirectory;
+use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::stored::read_key_hooks;
+use crate::agent::hook::subject::Subject;
+use crate::client::Client;
+use crate::fleet::rollout::Group;
+
+/// The number of the format.
+const FORMAT: u32 = 1;
+
+const EXTENSION: &str = "rollout";
+
+/// The longest wait for the response to a request, and the delay before one is repeated.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Note {
+    format: u32,
+    /// The directory of the hook's file.
+    directory: PathBuf,
+    group: Group,
+}
+
+/// The rollout of a running hook. Its registration is not ended while this lives.
+pub(crate) struct Registration {
+    pub(crate) group: Group,
+    _lock: Lock,
+}
+
+impl Registration {
+    /// Notes durably, beside the file `state`, that a hook of this directory takes part in a rollout.
+    pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
+        let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
+        let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
+        let lock = Lock::take(&path)?;
+        let note = Note {
+            format: FORMAT,
+            directory: std::path::absolute(directory).map_err(StateError::Write)?,
+            group,
+        };
+        let write = || replace_file(&path, &serde_json::to_string(&note)?);
+        // A hook must start with a full disk too.
+        if Note::read(&path).as_ref() != Some(&note) {
+            write().map_err(StateError::Write)?;
+        }
+        Ok(Self {
+            group: note.group,
+            _lock: lock,
+        })
+    }
+}
+
+impl Note {
+    fn read(path: &Path) -> Option<Self> {
+        let note: Self = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+        (note.format == FORMAT).then_some(note)
+    }
+
+    /// Returns whether its hook is gone, has no `rollout`, or has another key. A file with errors changes nothing.
+    fn is_obsolete(&self, state: &Path) -> bool {
+        let name = &self.group.hook;
+        if !HookDirectory::has_file(&self.directory, name) {
+            return self.is_obsolete_for_key_hook(state);
+        }
+
+        let hook = HookDirectory::open(&self.directory).and_then(|hooks| hooks.read(name));
+        hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
+    }
+
+    /// A changed hook from a key stays in the rollout of its previous version until it has passed.
+    fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
+        let name = &self.group.hook;
+        let Ok(hooks) = read_key_hooks(&self.directory, state) else {
+            return false;
+        };
+        let Some(present) = hooks.get(name) else {
+            return true;
+        };
+
+        let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
+        let passed = passed.and_then(|source| source.parse().ok());
+        let is_inherited =
+            present.is_by_state() && passed.is_some_and(|hook| self.is_rollout_of(&hook));
+        !self.is_rollout_of(present) && !is_inherited
+    }
+
+    fn is_rollout_of(&self, hook: &Hook) -> bool {
+        hook.at_once.is_some() && to_group(&self.group.hook, &hook.subject()) == self.group
+    }
+}
+
+/// Returns the rollout of a hook.
+pub(crate) fn to_group(name: &str, subject: &Subject) -> Group {
+    Group {
+        api: subject.api,
+        key: subject.key.clone(),
+        hook: name.to_owned(),
+    }
+}
+
+/// Ends the obsolete registrations of a state directory: now, and whenever `wake` is notified. Never returns.
+pub(crate) async fn keep_leaving(state: &Path, client: &Client, wake: &Notify, print: PrintLine) {
+    loop {
+        let mut print_errors = print;
+        while !leave_obsolete(state, client, print, print_errors).await {
+            print_errors = |_, _| {};
+            sleep(REQUEST_TIMEOUT).await;
+        }
+        wake.notified().await;
+    }
+}
+
+/// Ends the obsolete registrations of a state directory. Returns whether no request has failed.
+pub(crate) async fn leave_obsolete(
+    state: &Path,
+    client: &Client,
+    print: PrintLine,
+    print_errors: PrintLine,
+) -> bool {
+    let mut is_done = true;
+    for entry in fs::read_dir(state).into_iter().flatten().flatten() {
+        let path = entry.path();
+        let is_note = path.extension().is_some_and(|found| found == EXTENSION);
+        let note = is_note.then(|| Note::read(&path)).flatten();
+        let Some(Note { group, .. }) = note.filter(|note| note.is_obsolete(state)) else {
+            continue;
+        };
+        // A hook that still runs its command keeps its turn.
+        let Ok(_lock) = Lock::take(&path) else {
+            continue;
+        };
+        let (name, key) = (Some(group.hook.as_str()), group.label());
+        let cause = match timeout(REQUEST_TIMEOUT, client.leave_rollout(&group)).await {
+            Ok(Err(error)) if !error.is_final() => error.to_string(),
+            Err(_) => String::from("no response"),
+            Ok(_) => {
+                // If the note stays, the request is repeated, which is harmless.
+                let _ = fs::remove_file(&path);
+                print(name, &format!("left the rollout of {key}"));
+                continue;
+            }
+        };
+        print_errors(
+            name,
+            &format!("cannot leave the rollout of {key} ({cause}); retrying"),
+        );
+        is_done = false;
+    }
+    is_done
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read() {
+        let path = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/tests/data/hook-state/app.rollout"
+        );
+        let note = Note::read(Path::new(path)).expect("a note");
+        assert_eq!(note.directory, Path::new("/etc/etcd/hooks.d"));
+        assert_eq!(
+            (&*note.group.label(), &*note.group.hook),
+            ("v3:/app", "app")
+        );
+    }
+}

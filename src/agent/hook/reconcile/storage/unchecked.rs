@@ -1,0 +1,234 @@
+//! New files that are in place for the hook's `check`, and the way back to the old files.
+//!
+//! Each old file is kept as a hard link in its own directory, so restoring it needs no disk space and changes no attribute.
+//! The journal `NAME.unchecked` lists the files. It is written before the first file is replaced, and removed before the
+//! command runs. A hook that finds a journal restores the old files.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::agent::hook::reconcile::output::{self, KEPT, NewFile, Signature, WriteError};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
+
+/// The number of the journal's format.
+const FORMAT: u32 = 1;
+
+/// New files that are in place provisionally. Dropping this without a commit restores the old files.
+pub(crate) struct UncheckedFiles {
+    plan: Arc<StatePlan>,
+    dests: Vec<PathBuf>,
+    /// The new files as they were when the check passed.
+    passed: Signature,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Journal {
+    format: u32,
+    files: BTreeMap<PathBuf, OldFile>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum OldFile {
+    Kept,
+    Absent,
+}
+
+impl UncheckedFiles {
+    /// Puts all new files in place, or none.
+    pub(crate) fn install(plan: Arc<StatePlan>, new: &[NewFile]) -> Result<Self, WriteError> {
+        let path = to_journal_path(&plan);
+        let dests = new.iter().map(|file| file.dest.clone()).collect();
+        let unchecked = Self {
+            plan,
+            dests,
+            passed: Signature::new(),
+        };
+
+        let mut files = BTreeMap::new();
+        for file in new {
+            let old = keep_old_file(&file.old).map_err(|error| file.error(error))?;
+            files.insert(file.dest.clone(), old);
+        }
+
+        let journal = Journal {
+            format: FORMAT,
+            files,
+        };
+        journal
+            .save(&path)
+            .map_err(|error| WriteError::new(&path, error))?;
+
+        for file in new {
+            file.install().map_err(|error| file.error(error))?;
+        }
+        Ok(unchecked)
+    }
+
+    pub(crate) fn mark_passed(&mut self) {
+        self.passed = output::signature(&self.dests);
+    }
+
+    /// Returns whether the files are still those that have passed the check.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.passed == output::signature(&self.dests)
+    }
+
+    /// Keeps the new files, durably.
+    pub(crate) fn commit(self) -> Result<(), WriteError> {
+        remove_journal(&self.plan)
+    }
+
+    /// Restores the old files, durably.
+    pub(crate) fn revert(self) -> Result<(), WriteError> {
+        restore_old_files(&self.plan).map(drop)
+    }
+}
+
+impl Drop for UncheckedFiles {
+    fn drop(&mut self) {
+        // After an error the journal and the old files stay, so the next attempt tries again and reports the error.
+        if restore_old_files(&self.plan).is_err() {
+            return;
+        }
+
+        for dest in &self.dests {
+            if let Ok(Some(target)) = output::open(dest) {
+                let _ = fs::remove_file(to_kept_path(&target));
+            }
+        }
+    }
+}
+
+impl Journal {
+    fn parse(bytes: &[u8]) -> io::Result<Self> {
+        match serde_json::from_slice::<Self>(bytes) {
+            Ok(journal) if journal.format == FORMAT => Ok(journal),
+            Ok(_) | Err(_) => Err(io::Error::other(
+                "it is damaged or of a later release; check the hook's files, and remove it",
+            )),
+        }
+    }
+
+    fn save(&self, path: &Path) -> io::Result<()> {
+        atomic_file::write(path, &serde_json::to_vec(self)?, atomic_file::PRIVATE).map(drop)
+    }
+}
+
+/// Returns whether files may be in place that have not passed the check.
+pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
+    to_journal_path(plan).exists()
+}
+
+/// Restores the files that the journal lists. Returns whether there was a journal. It is safe to repeat after a crash.
+pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
+    let path = to_journal_path(plan);
+    let journal = match fs::read(&path).and_then(|bytes| Journal::parse(&bytes)) {
+        Ok(journal) => journal,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        Err(error) => return Err(WriteError::reading(&path, error)),
+    };
+
+    // One failure must not keep the other files from being restored.
+    let mut result = Ok(());
+    for (dest, old) in &journal.files {
+        let restored = restore_old_file(dest, *old);
+        result = result.and(restored.map_err(|error| WriteError::restoring(dest, error)));
+    }
+    result?;
+
+    remove_journal(plan)?;
+    Ok(true)
+}
+
+/// Returns the path of the old file while a new one is in place at `target`.
+pub(crate) fn to_kept_path(target: &Path) -> PathBuf {
+    output::to_temporary(target, KEPT)
+}
+
+fn keep_old_file(target: &Path) -> io::Result<OldFile> {
+    if !output::duplicate(target, &to_kept_path(target))? {
+        return Ok(OldFile::Absent);
+    }
+
+    sync_directory_of(target)?;
+    Ok(OldFile::Kept)
+}
+
+fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
+    // A reboot removes directories in /run.
+    let Some(target) = output::open(dest)? else {
+        return Ok(());
+    };
+
+    let kept = to_kept_path(&target);
+    match old {
+        OldFile::Absent => remove_if_exists(&target)?,
+        OldFile::Kept => match output::install(&kept, &target) {
+            // An earlier attempt has restored this file.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            installed => installed?,
+        },
+    }
+
+    // The link remains if the file was never replaced, or if it is a mount point.
+    remove_if_exists(&kept)?;
+    sync_directory_of(&target)
+}
+
+fn remove_journal(plan: &StatePlan) -> Result<(), WriteError> {
+    let path = to_journal_path(plan);
+    remove_if_exists(&path)
+        .and_then(|()| sync_directory_of(&path))
+        .map_err(|error| WriteError::new(&path, error))
+}
+
+fn to_journal_path(plan: &StatePlan) -> PathBuf {
+    plan.state.with_extension("unchecked")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_a_later_one_is_refused() {
+        let fixture = include_str!("../../../../../tests/data/hook-state/app.unchecked");
+
+        let journal = Journal::parse(fixture.as_bytes()).expect("format 1");
+        assert_eq!(journal.files[Path::new("/etc/app.crt")], OldFile::Kept);
+        assert_eq!(journal.files[Path::new("/etc/app.key")], OldFile::Absent);
+        assert_eq!(
+            serde_json::to_string(&journal).expect("JSON"),
+            fixture.trim_end()
+        );
+
+        assert!(Journal::parse(fixture.replace(":1,", ":2,").as_bytes()).is_err());
+    }
+
+    #[test]
+    fn restoring_works_before_and_after_the_replacement_and_can_be_repeated() {
+        for is_replaced in [false, true] {
+            let directory = tempfile::tempdir().expect("a directory");
+            let dest = directory.path().join("app.conf");
+            fs::write(&dest, "old").expect("written");
+
+            let old = keep_old_file(&dest).expect("kept");
+            if is_replaced {
+                atomic_file::write(&dest, b"new", 0o644).expect("replaced");
+            }
+
+            for _ in 0..2 {
+                restore_old_file(&dest, old).expect("restored");
+                assert_eq!(fs::read_to_string(&dest).expect("text"), "old");
+                assert_eq!(fs::read_dir(directory.path()).expect("listed").count(), 1);
+            }
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Ansible's filters and tests, and `syntax: ansible`. Pure.
+//!
+//! In that syntax, a template gives the bytes of ansible-core 2.19, or an error. `source` applies the whitespace rules, `operators`
+//! adapts the bytecode, `output` prints values, and `python`, `mutable` and `methods` give them Python's behavior.
+//!
+//! Each module of filters has up to two tables. `COMMON` is for every syntax. `EXACT` replaces filters that the default syntax
+//! also has, and whose results there must not change.
+
+mod call;
+mod conditions;
+mod encoding;
+mod format;
+mod json;
+mod libyaml;
+mod lists;
+mod mappings;
+mod methods;
+mod mutable;
+mod native;
+mod numbers;
+mod operators;
+mod output;
+mod paths;
+mod python;
+mod regex;
+mod scopes;
+mod source;
+mod strings;
+mod unsupported;
+mod version;
+mod wrap;
+mod yaml;
+
+use minijinja::value::{Rest, Value, ValueOrKwargs};
+use minijinja::{Environment, Error, ErrorKind, State, UndefinedBehavior};
+
+use self::call::{Call, Function, Table};
+use super::text::{CHECKED, check_defined, check_size};
+use super::trace;
+
+pub(crate) use mappings::sort_keys;
+pub(crate) use mutable::to_mutable;
+pub(crate) use operators::translate;
+pub(crate) use output::Ending;
+pub(crate) use python::{Date, is_plain_data};
+pub(crate) use source::Source;
+pub(crate) use unsupported::explain_unsupported;
+
+/// The prefix of the fully qualified name of a filter or a test.
+const BUILTIN: &str = "ansible.builtin.";
+
+const COMMON_FILTERS: &[Table] = &[
+    conditions::COMMON,
+    encoding::COMMON,
+    lists::COMMON,
+    mappings::COMMON,
+    numbers::COMMON,
+    paths::COMMON,
+    regex::COMMON,
+    strings::COMMON,
+];
+
+const EXACT_FILTERS: &[Table] = &[
+    conditions::EXACT,
+    encoding::EXACT,
+    json::EXACT,
+    libyaml::EXACT,
+    lists::EXACT,
+    mappings::EXACT,
+    numbers::EXACT,
+    paths::EXACT,
+    regex::EXACT,
+    strings::EXACT,
+];
+
+/// Adds the filters and tests that every syntax has.
+pub(crate) fn add(engine: &mut Environment<'static>) {
+    native::add(engine);
+    add_filters(engine, "", COMMON_FILTERS);
+    add_tests(engine, "", conditions::COMMON_TESTS);
+}
+
+/// Changes an environment with all filters into one for `syntax: ansible`.
+pub(crate) fn configure(engine: &mut Environment<'static>) {
+    for prefix in ["", CHECKED, BUILTIN] {
+        add_filters(engine, prefix, EXACT_FILTERS);
+    }
+    add_filters(engine, BUILTIN, COMMON_FILTERS);
+    add_tests(engine, "", conditions::EXACT_TESTS);
+    add_tests(engine, BUILTIN, conditions::COMMON_TESTS);
+
+    engine.set_unknown_method_callback(|state, subject, name, arguments| {
+        let mut operands = vec![subject.clone()];
+        operands.extend(arguments.iter().map(to_mutable));
+        invoke(state, name, methods::call, operands)
+    });
+    operators::add(engine);
+
+    engine.add_global("ansible_managed", "Ansible managed");
+    engine.add_global("omit", Value::from_object(python::Omit));
+    engine.add_function("dict", |sources: Rest<ValueOrKwargs>| {
+        mutable::collect_pairs(&sources.into_values())
+            .map(|pairs| to_mutable(&Value::from_object(pairs)))
+    });
+}
+
+fn add_filters(engine: &mut Environment<'static>, prefix: &str, tables: &[Table]) {
+    for &(name, function) in tables.iter().copied().flatten() {
+        let filter = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
+            invoke(state, name, function, operands.into_values())
+        };
+        engine.add_filter(format!("{prefix}{name}"), filter);
+    }
+}
+
+fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
+    for &(name, function) in table {
+        let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
+            let operands = operands.into_values();
+
+            // The result of `x if false` acts as an empty text, but is none.
+            let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
+            let result = invoke(state, name, function, operands)?;
+            python::require_defined(result).map(|result| result.is_true() && !is_absent)
+        };
+        engine.add_test(format!("{prefix}{name}"), test);
+    }
+}
+
+/// Calls a function, whose input is the first operand, and applies Ansible's rules for undefined values.
+fn invoke(
+    state: &mut State,
+    name: &str,
+    function: Function,
+    mut operands: Vec<Value>,
+) -> Result<Value, Error> {
+    for (index, operand) in operands.iter_mut().enumerate() {
+        let accepts_undefined = matches!(
+            (name, index),
+            ("d" | "default" | "mandatory" | "type_debug", _) | ("ternary", 1..)
+        );
+        match check_defined(state, operand) {
+            // This is the result of `x if false`.
+            Ok(()) if operand.is_undefined() => *operand = Value::from(""),
+            Ok(()) => {}
+            Err(_) if accepts_undefined => {}
+            // Pass it on, as for `port | int | default(80)`, but only if no condition can take it for false.
+            Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
+                return Ok(operand.clone());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+
+    let (input, arguments) = operands.split_first().ok_or(ErrorKind::MissingArgument)?;
+    let mut call = Call {
+        state,
+        name,
+        input,
+        arguments,
+    };
+    let result = function(&mut call).inspect_err(|_| trace::blame(Some(input)))?;
+    check_size(result.as_str().map_or(0, str::len))?;
+    Ok(to_mutable(&result))
+}

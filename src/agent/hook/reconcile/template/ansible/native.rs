@@ -1,0 +1,69 @@
+//! The filters of Ansible that the default syntax has in a stricter form, since its values are mostly the text of keys.
+
+use minijinja::value::{Rest, Value, ValueOrKwargs};
+use minijinja::{Environment, Error, State};
+
+use super::json::{self, Defaults};
+use super::strings::quote_for_shell;
+use super::{regex, yaml};
+use crate::agent::hook::reconcile::template::text::{as_text, check_complete, invalid};
+
+/// A filter, which gets its input and its other arguments.
+type Filter = fn(&mut State, &Value, &[Value]) -> Result<Value, Error>;
+
+/// Adds the filters of this module.
+pub(super) fn add(engine: &mut Environment<'static>) {
+    engine.add_filter("bool", to_bool);
+    engine.add_filter("quote", quote);
+    let filters: [(&str, Filter); 5] = [
+        ("regex_replace", regex::replace),
+        ("to_json", |_, input, rest| {
+            json::write_native(input, rest, Defaults::COMPACT)
+        }),
+        ("to_nice_json", |_, input, rest| {
+            json::write_native(input, rest, Defaults::NICE)
+        }),
+        ("to_yaml", |_, input, rest| {
+            yaml::write(input, rest, 2, None)
+        }),
+        ("to_nice_yaml", |_, input, rest| {
+            yaml::write(input, rest, 4, Some(false))
+        }),
+    ];
+    for (name, filter) in filters {
+        engine.add_filter(
+            name,
+            move |state: &mut State, input: Value, rest: Rest<ValueOrKwargs>| {
+                // This also bounds the depth to which the writers recurse.
+                check_complete(state, &input, 0)?;
+                filter(state, &input, &rest.into_values())
+            },
+        );
+    }
+}
+
+fn to_bool(value: &Value) -> Result<bool, Error> {
+    match value.as_str().map(str::to_ascii_lowercase).as_deref() {
+        None => Ok(value.is_true()),
+        Some("true" | "yes" | "on" | "1") => Ok(true),
+        Some("false" | "no" | "off" | "0" | "") => Ok(false),
+        Some(word) if word.trim() != word => Err(invalid(
+            "a value for `bool` has white space around it; write `| trim | bool`",
+        )),
+        Some(_) => Err(invalid(
+            "a value for `bool` is none of true, yes, on, 1, false, no, off and 0",
+        )),
+    }
+}
+
+/// Quotes one word for a shell. A line break still needs `| safe`: in a crontab or a unit, it ends the line even in quotes.
+fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
+    let text = as_text(state, value)?.to_string();
+    let quoted = quote_for_shell(&text);
+    let is_safe = value.is_safe() && quoted != text;
+    Ok(if is_safe {
+        Value::from_safe_string(quoted)
+    } else {
+        quoted.into()
+    })
+}

@@ -1,0 +1,254 @@
+//! Python's rules for operators and literals, as steps that are inserted into MiniJinja's bytecode.
+
+use minijinja::machinery::Instruction;
+use minijinja::value::{Kwargs, Object, Rest, Value, ValueKind, ValueOrKwargs};
+use minijinja::{Environment, Error, State};
+
+use super::call::is_markup_mode;
+use super::mutable::{from_literal, has_written_order, to_mutable};
+use super::python::{self, is_collection, is_mapping, to_tuple};
+use super::{format, numbers, output, unsupported};
+use crate::agent::hook::reconcile::template::quote::escape_html;
+use crate::agent::hook::reconcile::template::text::{OPERAND, check_defined, invalid};
+
+/// The slot of a filter whose lookup MiniJinja does not cache.
+const UNCACHED: u8 = u8::MAX;
+
+/// Python finds these methods before a key of the same name.
+const MAPPING_METHODS: [&str; 9] = [
+    "clear",
+    "copy",
+    "get",
+    "items",
+    "keys",
+    "pop",
+    "setdefault",
+    "update",
+    "values",
+];
+
+/// Methods by which templates recognize a text or a list, as in `value.split is defined`.
+const TEXT_METHODS: [&str; 9] = [
+    "count",
+    "format",
+    "index",
+    "lower",
+    "replace",
+    "split",
+    "startswith",
+    "title",
+    "upper",
+];
+const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
+
+/// Adds the steps that [`translate`] inserts.
+pub(super) fn add(engine: &mut Environment<'static>) {
+    // In `a * b ~ c`, this filter gets only `b`, so it must convert nothing.
+    engine.add_filter(OPERAND, |value: Value| value);
+    engine.add_filter("__text", to_operand);
+    engine.add_filter("__received", receive_argument);
+    engine.add_filter("__literal", from_literal);
+    engine.add_filter("__arguments", pass_arguments);
+    engine.add_filter("__field", get_field);
+    engine.add_filter("__item", get_item);
+    engine.add_filter("__fact", unsupported::require_fact);
+    engine.add_filter("__iterable", require_iterable);
+
+    engine.add_filter("__summands", prepare_summands);
+    engine.add_filter("__copy", copy_list);
+    engine.add_filter("__remainder", remainder);
+    engine.add_filter("__ordered", prepare_comparison);
+    engine.add_filter("__searchable", require_searchable);
+
+    engine.add_filter("__print", output::print);
+    engine.add_filter("__begin", output::begin_capture);
+    engine.add_filter("__end", output::end_capture);
+    engine.add_filter("__return", output::end_call);
+}
+
+/// Returns the instructions that replace an instruction in Ansible's syntax.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "most instructions already behave as in Ansible"
+)]
+pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
+    use Instruction as I;
+
+    let step = |name, operands| I::ApplyFilter(name, Some(operands), UNCACHED);
+    match instruction {
+        I::LoadConst(ref value) if is_collection(value) && !value.is_kwargs() => {
+            vec![instruction, step("__literal", 1)]
+        }
+        I::BuildList(_) | I::BuildMap(_) => vec![instruction, step("__literal", 1)],
+        I::GetAttr(name) => vec![I::LoadConst(name.into()), step("__field", 2)],
+        I::GetItem => vec![step("__item", 2)],
+        I::Lookup(name) if unsupported::is_fact(name) => {
+            vec![instruction, I::LoadConst(name.into()), step("__fact", 2)]
+        }
+        I::PushLoop(_) => vec![step("__iterable", 1), instruction],
+
+        // These steps return their operands in reverse order, which `UnpackList` restores.
+        I::Add => vec![
+            step("__summands", 2),
+            I::UnpackList(2),
+            instruction,
+            step("__copy", 1),
+        ],
+        I::Lt | I::Lte | I::Gt | I::Gte => {
+            vec![step("__ordered", 2), I::UnpackList(2), instruction]
+        }
+        I::In => vec![step("__searchable", 2), I::UnpackList(2), instruction],
+
+        I::Slice | I::Mul => vec![instruction, step("__copy", 1)],
+        I::StringConcat => vec![
+            step("__text", 1),
+            I::Swap,
+            step("__text", 1),
+            I::Swap,
+            instruction,
+        ],
+        I::Rem => vec![step("__remainder", 2)],
+
+        I::Emit => vec![step("__print", 1), instruction],
+        I::EmitRaw(_) => vec![
+            I::LoadConst("".into()),
+            step("__print", 1),
+            I::DiscardTop,
+            instruction,
+        ],
+        I::BeginCapture(_) => vec![step("__begin", 0), I::DiscardTop, instruction],
+        I::EndCapture => vec![instruction, step("__end", 1)],
+        I::CallFunction(name, count) => {
+            let mut steps = vec![step("__begin", 0), I::DiscardTop];
+            if let Some(count) = count {
+                steps.extend([
+                    I::Lookup(name),
+                    step("__arguments", count.saturating_add(1)),
+                    I::UnpackList(count.into()),
+                ]);
+            }
+            steps.extend([instruction, I::Lookup(name), step("__return", 2)]);
+            steps
+        }
+        I::StoreLocal(_) => vec![step("__received", 1), instruction],
+        _ => vec![instruction],
+    }
+}
+
+/// An undefined argument on its way into a macro. MiniJinja would replace it by the parameter's default, and Jinja does not.
+#[derive(Debug)]
+struct UndefinedArgument(Value);
+
+impl Object for UndefinedArgument {}
+
+/// Takes the arguments of a call and its callee, and returns the arguments in reverse order, for `UnpackList`.
+fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
+    let mut arguments = operands.into_values();
+    let is_macro = arguments
+        .pop()
+        .is_some_and(|callee| output::is_macro(&callee));
+    let pass = |argument: Value| {
+        if is_macro && argument.is_undefined() {
+            return Value::from_object(UndefinedArgument(argument));
+        }
+        to_mutable(&argument)
+    };
+
+    if let Some(named) = arguments.last_mut().filter(|last| last.is_kwargs()) {
+        let pairs = python::list_pairs(named)?.into_iter();
+        *named = pairs
+            .map(|(name, value)| (name.to_string(), pass(value)))
+            .collect::<Kwargs>()
+            .into();
+    }
+    Ok(arguments.into_iter().rev().map(pass).collect())
+}
+
+fn receive_argument(value: Value) -> Value {
+    match value.downcast_object_ref() {
+        Some(UndefinedArgument(undefined)) => undefined.clone(),
+        None => value,
+    }
+}
+
+/// Converts an operand of `~`.
+fn to_operand(state: &mut State, value: Value) -> Result<Value, Error> {
+    check_defined(state, &value)?;
+    if value.is_undefined() || value.as_str().is_some() {
+        return Ok(value);
+    }
+    python::to_text(&value).map(Value::from)
+}
+
+fn get_field(subject: &Value, name: &str) -> Result<Value, Error> {
+    let methods: &[&str] = match python::type_name(subject) {
+        "dict" if has_written_order(subject) => &MAPPING_METHODS,
+        "str" => &TEXT_METHODS,
+        "list" => &LIST_METHODS,
+        _ => &[],
+    };
+    if methods.contains(&name) || name.starts_with("__") && !is_mapping(subject) {
+        return Err(invalid(format!(
+            "`.{name}` is a method in Ansible; call it, or write `['{name}']` for a key"
+        )));
+    }
+
+    Ok(get_item(subject, &name.into()))
+}
+
+/// Returns an item. Any item of an undefined value is undefined, as in `a.b.c | default(1)`.
+fn get_item(subject: &Value, key: &Value) -> Value {
+    subject.get_item(key).unwrap_or_default()
+}
+
+fn require_iterable(value: Value) -> Result<Value, Error> {
+    if value.is_none() {
+        return Err(python::wrong_type("a list", &value));
+    }
+    Ok(value)
+}
+
+/// Refuses a text that Jinja would escape because the other summand is HTML.
+fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
+    let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
+    let prepare = |summand: Value| match summand.as_str() {
+        Some(text) if has_markup && !summand.is_safe() && escape_html(text) != text => {
+            Err(invalid(
+                "`+` after `e`, `safe` or `tojson` escapes the other text for HTML in Ansible; use `~`",
+            ))
+        }
+        _ => python::require_defined(summand),
+    };
+    Ok(to_tuple([prepare(right)?, prepare(left)?]))
+}
+
+/// Copies a sum, a slice or a repetition of lists, which in MiniJinja would follow later changes of its operands.
+fn copy_list(result: Value) -> Result<Value, Error> {
+    if python::is_list(&result) && !result.is_tuple() {
+        return Ok(from_literal(&result.try_iter()?.collect()));
+    }
+    Ok(result)
+}
+
+fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
+    match left.as_str() {
+        Some(template) if right.is_tuple() => {
+            format::with_percent(template, &python::list_items(&right)?)
+        }
+        Some(template) => format::with_percent(template, &[right]),
+        None => numbers::remainder(left, &right),
+    }
+}
+
+fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
+    // Let MiniJinja compare the result with zero, since it orders booleans differently.
+    let order = python::compare(&left, &right)?;
+    Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
+}
+
+fn require_searchable(item: Value, container: Value) -> Result<Value, Error> {
+    if container.kind() == ValueKind::String && item.kind() != ValueKind::String {
+        return Err(python::wrong_type("a text to search for", &item));
+    }
+    Ok(to_tuple([require_iterable(container)?, item]))
+}

@@ -1,0 +1,135 @@
+//! Ansible's way of printing values.
+//!
+//! Ansible collects the printed values of a template, a macro or a `set` block, and skips null. No value gives null, and a
+//! single one keeps its type. Only several are joined into a text.
+
+use minijinja::value::{Value, ValueKind};
+use minijinja::{Error, State};
+
+use super::mutable::has_written_order;
+use super::python::{self, is_list, is_mapping, is_omitted};
+use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
+
+/// The values that have been printed into one output.
+#[derive(Default)]
+enum Printed {
+    #[default]
+    Nothing,
+    /// A single value that is not a text.
+    Typed(Value),
+    Text,
+}
+
+/// The outputs of a rendering.
+#[derive(Default)]
+struct Outputs {
+    file: Printed,
+    /// The stack of output buffers of the active macros and blocks.
+    captures: Vec<Printed>,
+}
+
+/// The line breaks at the end of a template, which Ansible restores if whitespace control has removed them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Ending {
+    count: usize,
+}
+
+impl Ending {
+    pub(super) fn new(template: &str) -> Self {
+        Self {
+            count: count_final_newlines(template),
+        }
+    }
+
+    /// Completes a rendered file. Ansible leaves a result alone that is not a text.
+    pub(crate) fn restore(self, state: &State, file: &mut String) {
+        if let Some(Outputs {
+            file: Printed::Text,
+            ..
+        }) = state.get_extension()
+        {
+            let missing = self.count.saturating_sub(count_final_newlines(file));
+            *file += &"\n".repeat(missing);
+        }
+    }
+}
+
+fn count_final_newlines(text: &str) -> usize {
+    text.len() - text.trim_end_matches('\n').len()
+}
+
+/// Records a printed value, and returns its text.
+pub(super) fn print(state: &mut State, value: Value) -> Result<Value, Error> {
+    check_defined(state, &value)?;
+    if value.is_none() || is_omitted(&value) {
+        return Ok("".into());
+    }
+
+    let is_text = value.as_str().is_some() || value.is_undefined();
+    let outputs = state.get_or_insert_extension_with(Outputs::default);
+    let printed = outputs.captures.last_mut().unwrap_or(&mut outputs.file);
+    *printed = if matches!(printed, Printed::Nothing) && !is_text {
+        Printed::Typed(value.clone())
+    } else {
+        Printed::Text
+    };
+
+    if is_text {
+        return Ok(value);
+    }
+    python::to_text(&finalize(value, 0)?).map(Value::from)
+}
+
+/// Turns tuples into lists, and drops the items that are `omit`.
+fn finalize(value: Value, depth: usize) -> Result<Value, Error> {
+    check_depth(depth)?;
+    if value.kind() == ValueKind::Seq {
+        let items = value.try_iter()?.filter(|item| !is_omitted(item));
+        return items.map(|item| finalize(item, depth + 1)).collect();
+    }
+    if !has_written_order(&value) {
+        return Ok(value);
+    }
+
+    let mut pairs = Vec::new();
+    for (key, item) in python::list_pairs(&value)? {
+        if !is_omitted(&item) {
+            pairs.push((key, finalize(item, depth + 1)?));
+        }
+    }
+    Ok(Value::from_pairs(pairs))
+}
+
+pub(super) fn begin_capture(state: &mut State) {
+    state
+        .get_or_insert_extension_with(Outputs::default)
+        .captures
+        .push(Printed::Nothing);
+}
+
+/// Returns the value of a block, whose text MiniJinja has captured.
+pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
+    match state
+        .get_or_insert_extension_with(Outputs::default)
+        .captures
+        .pop()
+    {
+        Some(Printed::Nothing) => Value::from(()),
+        Some(Printed::Typed(value)) => value,
+        Some(Printed::Text) | None => text,
+    }
+}
+
+/// Returns the value of a call, which for a macro is that of its output.
+pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
+    let captured = end_capture(state, result.clone());
+    if is_macro(&callee) { captured } else { result }
+}
+
+pub(super) fn is_macro(callee: &Value) -> bool {
+    // MiniJinja shows a macro as a mapping with its name and arguments.
+    is_mapping(callee)
+        && callee
+            .get_attr("arguments")
+            .is_ok_and(|names| is_list(&names))
+}

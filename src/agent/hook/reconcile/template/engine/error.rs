@@ -1,0 +1,154 @@
+//! The error of a template. It names the line and the key, and never has a value, which may be a password.
+
+use minijinja::value::Value;
+use minijinja::{Error, ErrorKind};
+use serde::{Deserialize, Serialize};
+
+use super::super::text::TEXT_BYTES_MAX;
+use super::super::{ansible, source, trace};
+use super::findings::Explained;
+use crate::util::user_file::excerpt;
+use crate::yaml::report::escape_controls;
+
+/// The name and line of a template that was not rendered, and the reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{description}")]
+pub(crate) struct RenderError {
+    pub(crate) description: String,
+    pub(crate) line: Option<usize>,
+    /// The message that the template has passed to `fail`, shortened for a status line.
+    pub(crate) fail_message: Option<String>,
+    /// Whether the cause is a type mistake or an unusable variable.
+    pub(crate) is_type_mistake: bool,
+    /// Whether the rendering has reached an unknown filter, test or function.
+    pub(crate) is_unknown_name: bool,
+    /// The warnings that were found before the error.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// A template's call of `fail`, with its message.
+#[derive(Debug, thiserror::Error)]
+#[error("the template has called fail")]
+struct FailCall(String);
+
+impl RenderError {
+    pub(crate) fn new(description: String) -> Self {
+        Self {
+            description,
+            ..Self::default()
+        }
+    }
+
+    fn at(name: &str, line: Option<usize>, reason: &str) -> Self {
+        let place = line.map(|line| format!("{line}:")).unwrap_or_default();
+        Self {
+            line,
+            ..Self::new(format!("{name}:{place} {}", escape_controls(reason)))
+        }
+    }
+
+    pub(super) fn from_mistake(name: &str, line: Option<usize>, reason: &str) -> Self {
+        Self {
+            is_type_mistake: true,
+            ..Self::at(name, line, reason)
+        }
+    }
+
+    pub(super) fn from_engine(name: &str, source: &str, error: &Error) -> Self {
+        let cause = std::error::Error::source(error);
+
+        // MiniJinja wraps an error within a block.
+        if error.kind() == ErrorKind::EvalBlock
+            && let Some(inner) = cause.and_then(|cause| cause.downcast_ref())
+        {
+            return Self::from_engine(name, source, inner);
+        }
+        if let Some(mistake) = cause.and_then(|cause| cause.downcast_ref::<Explained>()) {
+            return Self::from_mistake(name, error.line(), &mistake.to_string());
+        }
+        let Some(FailCall(message)) = cause.and_then(|cause| cause.downcast_ref()) else {
+            return Self {
+                is_unknown_name: matches!(
+                    error.kind(),
+                    ErrorKind::UnknownFilter | ErrorKind::UnknownFunction | ErrorKind::UnknownTest
+                ),
+                ..Self::at(name, error.line(), &describe(source, error))
+            };
+        };
+
+        // Show only the template's own text, because a computed message may contain a secret value.
+        let is_literal = ['\'', '"']
+            .iter()
+            .any(|quote| source.contains(&format!("{quote}{message}{quote}")));
+        let message = if is_literal {
+            message
+        } else {
+            "fail was called; to see its message, pass one quoted text without escapes"
+        };
+        Self {
+            fail_message: Some(excerpt(&escape_controls(message))),
+            ..Self::at(name, error.line(), message)
+        }
+    }
+}
+
+/// Ends the rendering, so that the hook keeps its files and reports the message.
+pub(super) fn fail(message: &str) -> Result<Value, Error> {
+    Err(Error::from(ErrorKind::InvalidOperation).with_source(FailCall(message.to_owned())))
+}
+
+/// Returns the reason for an error of MiniJinja, with the keys that it is about.
+fn describe(source: &str, error: &Error) -> String {
+    let tag = error
+        .range()
+        .and_then(|range| find_tag(source, range.start));
+    let reason = match (error.kind(), error.detail()) {
+        (ErrorKind::InvalidOperation, Some(detail)) => trace::remove_operands(detail).to_owned(),
+        // `**` makes the names of arguments from a value.
+        (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
+        (ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
+        (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
+        (ErrorKind::WriteFailure, _) => {
+            format!("the file is longer than {} MiB", TEXT_BYTES_MAX >> 20)
+        }
+        (ErrorKind::UndefinedError, _) => {
+            let tag = excerpt(&source::restore(tag.unwrap_or("an expression")));
+            format!(
+                "there is no value, and no default, for `{}`",
+                tag.trim_matches('-').trim()
+            )
+        }
+        (
+            kind @ (ErrorKind::UnknownFilter | ErrorKind::UnknownFunction | ErrorKind::UnknownTest),
+            Some(detail),
+        ) => {
+            let name = detail.trim_end_matches(" is unknown");
+            match ansible::explain_unsupported(name) {
+                Some(remedy) => format!("{kind}: {name}; {remedy}"),
+                None => format!("{kind}: {detail}"),
+            }
+        }
+        (kind, Some(detail)) => format!("{kind}: {detail}"),
+        (kind, None) => kind.to_string(),
+    };
+
+    let is_about_value = matches!(
+        error.kind(),
+        ErrorKind::InvalidOperation | ErrorKind::CannotUnpack | ErrorKind::UndefinedError
+    );
+    // The tag of a missing key names it.
+    let is_named =
+        error.kind() == ErrorKind::UndefinedError && tag.is_some_and(|tag| tag.contains("get("));
+    match trace::describe() {
+        Some(keys) if is_about_value && !is_named => format!("{reason} ({keys})"),
+        _ => reason,
+    }
+}
+
+/// Returns the inside of the tag at an offset.
+fn find_tag(source: &str, at: usize) -> Option<&str> {
+    let (before, after) = source.split_at_checked(at)?;
+    let start = before.rfind("{{").max(before.rfind("{%"))?;
+    let end = after.find("}}").into_iter().chain(after.find("%}")).min()?;
+    source.get(start + 2..at + end)
+}

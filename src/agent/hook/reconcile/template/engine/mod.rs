@@ -1,0 +1,199 @@
+//! The template engine: from a template, keys and variables to a text and warnings. Pure.
+//!
+//! MiniJinja compiles a template to bytecode, into which `rewrite` inserts a `probe` at each operator, condition and filter.
+//! The probes apply the `rules` for type mistakes, and collect `findings`. They also keep the `order` of mappings, and the
+//! rule for `line_breaks`. `code` and `unknown` examine the bytecode without running it. `vars` has the typed variables.
+//!
+//! A value is data, and is never parsed as a template. The caller limits time and memory, and supplies a large stack.
+
+mod code;
+mod document;
+mod environment;
+mod error;
+mod findings;
+mod line_breaks;
+mod order;
+mod probe;
+mod program;
+mod rewrite;
+mod rules;
+mod unknown;
+mod vars;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use self::findings::WARNINGS_MAX;
+use self::probe::Mode;
+use self::program::{Program, Source};
+use super::host::HostFacts;
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::subject::Api;
+use crate::yaml::report::escape_controls;
+
+pub(crate) use error::RenderError;
+pub(crate) use order::OrderVerdicts;
+pub(crate) use vars::{Vars, check_vars};
+
+/// The number of keys read, and the size of the file, from which a rendering is too costly to run twice at each change.
+const LARGE_KEYS_MIN: usize = 500;
+const LARGE_BYTES_MIN: usize = 32 << 10;
+
+/// The environment variables that templates may read.
+pub(crate) type Variables = Arc<BTreeMap<String, String>>;
+
+/// The settings of a template.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Options {
+    pub(crate) is_ansible: bool,
+    /// Whether a type mistake is an error, and mappings keep their order.
+    pub(crate) is_strict: bool,
+}
+
+impl Options {
+    /// Returns whether a hook of 0.3.0 may have these options, so that its files must stay the same.
+    fn keeps_released_output(self) -> bool {
+        !self.is_strict && !self.is_ansible
+    }
+}
+
+/// A template with all that it may read.
+pub(crate) struct Input<'a> {
+    /// The name of the template in messages.
+    pub(crate) name: &'a str,
+    pub(crate) text: &'a str,
+    pub(crate) options: Options,
+    pub(crate) tree: &'a Arc<Tree>,
+    pub(crate) environment: &'a Variables,
+    pub(crate) vars: &'a Vars,
+    pub(crate) host: &'a HostFacts,
+    /// The verdicts of the hook's previous rendering.
+    pub(crate) order_verdicts: &'a OrderVerdicts,
+    /// A limit on MiniJinja's steps, for a caller that cannot limit time.
+    pub(crate) fuel: Option<u64>,
+}
+
+/// A rendered template.
+#[derive(Debug)]
+pub(crate) struct Output {
+    pub(crate) text: String,
+    /// Lines of the form `NAME:LINE: MESSAGE`, which never contain a value.
+    pub(crate) warnings: Vec<String>,
+    pub(crate) order_verdicts: OrderVerdicts,
+}
+
+/// Renders a template.
+///
+/// # Errors
+///
+/// The template is not valid, uses a missing value, prints a control character from a key, or is strict and has a type mistake.
+pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
+    let Input { name, options, .. } = *input;
+    let mut warnings = check_header(name, input.text, options)?;
+    let source = Source::prepare(name, input.text, options)?;
+    warnings.extend_from_slice(&source.warnings);
+    let program = Program::compile(name, &source)?;
+
+    let mut engine = environment::build(input.tree, input.environment, options);
+    environment::adapt(&mut engine, input, &program.names);
+    let mode = Mode {
+        options,
+        sorts_mappings: options.keeps_released_output(),
+        marks_line_breaks: options.is_ansible && environment::reads_keys(&program.names),
+    };
+
+    let (result, findings) = program.run(&engine, input, mode);
+    let found = findings.warnings.iter();
+    warnings.extend(found.map(|warning| locate(name, warning.line, &warning.message)));
+    let text = match result {
+        Ok(text) => text,
+        Err(error) => return Err(RenderError { warnings, ..error }),
+    };
+
+    // The template may have sorted or only searched the items, so warn only if the written order gives another file.
+    let mut order_verdicts = OrderVerdicts::new();
+    if let Some(mapping) = findings.reordered {
+        let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
+        let known = input.order_verdicts.get(&fingerprint).copied();
+        let changes_file = known.unwrap_or_else(|| {
+            let unsorted = Mode {
+                sorts_mappings: false,
+                ..mode
+            };
+            let (other, _) = program.run(&engine, input, unsorted);
+            other.as_ref() != Ok(&text)
+        });
+
+        if changes_file {
+            warnings.push(locate(name, mapping.line, &order::describe(&mapping)));
+        }
+        if findings.keys_read >= LARGE_KEYS_MIN || text.len() >= LARGE_BYTES_MIN {
+            order_verdicts.insert(fingerprint, changes_file);
+        }
+    }
+
+    Ok(Output {
+        text,
+        warnings,
+        order_verdicts,
+    })
+}
+
+/// Checks a template as far as that needs no keys, and returns the warnings.
+///
+/// # Errors
+///
+/// The template is not valid, or uses an unknown filter, test or function.
+pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
+    let mut warnings = check_header(name, text, options)?;
+    let source = Source::prepare(name, text, options)?;
+    warnings.extend_from_slice(&source.warnings);
+    let program = Program::compile(name, &source)?;
+    let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
+    let engine = environment::build(&no_keys, &Variables::default(), options);
+
+    // Templates of earlier releases and of Ansible's roles work with an unknown name in a branch that they never take.
+    let allows_unreached = !options.is_strict || options.is_ansible;
+    for code in program.list_code() {
+        for unknown in unknown::find(&engine, code, &program.names) {
+            let message = locate(name, unknown.line, &unknown.message);
+            if !(allows_unreached && unknown.is_conditional) {
+                return Err(RenderError::new(message));
+            }
+            warnings.push(message);
+        }
+    }
+
+    warnings.dedup();
+    warnings.truncate(WARNINGS_MAX);
+    Ok(warnings)
+}
+
+/// Checks only that a template in the default syntax compiles.
+pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
+    let source = Source::prepare(name, text, Options::default())?;
+    Program::compile(name, &source).map(drop)
+}
+
+/// Reports Ansible's header in a template that has another syntax.
+fn check_header(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
+    if options.is_ansible || !text.starts_with("#jinja2:") {
+        return Ok(Vec::new());
+    }
+
+    let message = "the `#jinja2:` header is only text in this syntax; set `syntax: ansible`, or remove the line";
+    let message = locate(name, 1, message);
+    if options.is_strict {
+        return Err(RenderError::new(message));
+    }
+    Ok(vec![message])
+}
+
+fn locate(name: &str, line: usize, message: &str) -> String {
+    format!("{name}:{line}: {}", escape_controls(message))
+}

@@ -1,0 +1,91 @@
+//! Finds conditions that test a key's text, in which `false` is true. Pure.
+
+use std::collections::BTreeSet;
+
+use super::source;
+use crate::util::user_file::excerpt;
+
+/// Filters after which a text is still a text.
+const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
+
+/// Returns a note for each bare `get` in a condition. The template must be valid, which bounds its nesting.
+pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
+    let (mut warnings, mut variables) = (Vec::new(), BTreeSet::new());
+    let (mut line, mut counted) = (1, 0);
+    for (start, tokens) in source::list_tags(text) {
+        line += text[std::mem::replace(&mut counted, start)..start]
+            .matches('\n')
+            .count();
+        for at in (0..tokens.len()).filter(|at| matches!(tokens[*at], "if" | "elif")) {
+            let (condition, _) =
+                split_before(&tokens[at + 1..], &["if", "else", "recursive", ",", ":"]);
+            warnings.extend(find_bare(condition, &variables).iter().map(|operand| {
+                format!(
+                    "{name}:{line}: the condition `{}` is true for \"false\" and \"0\" too; that is correct for ordinary \
+                     text, but add `| bool` if the key is a flag",
+                    excerpt(operand)
+                )
+            }));
+        }
+        match tokens.as_slice() {
+            ["set", variable, "=", value @ ..] if is_text(value, &variables) => {
+                variables.insert(*variable)
+            }
+            ["set" | "for" | "with", variable, ..] => variables.remove(variable),
+            _ => false,
+        };
+    }
+    warnings
+}
+
+/// Returns the operands of `and`, `or` and `not` that are the text of a key.
+fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<String> {
+    let mut found = Vec::new();
+    while !tokens.is_empty() {
+        let (mut operand, rest) = split_before(tokens, &["and", "or"]);
+        while let ["not", negated @ ..] = operand {
+            operand = negated;
+        }
+        match operand {
+            ["(", inner @ .., ")"] if skip_parentheses(operand).is_empty() => {
+                found.extend(find_bare(inner, variables))
+            }
+            _ if is_text(operand, variables) => found.push(operand.concat()),
+            _ => {}
+        }
+        tokens = rest.get(1..).unwrap_or_default();
+    }
+    found
+}
+
+/// Returns whether an expression is the text of a key. `variables` are those that hold one.
+fn is_text(tokens: &[&str], variables: &BTreeSet<&str>) -> bool {
+    let mut rest = match tokens {
+        ["get", "(", ..] => skip_parentheses(&tokens[1..]),
+        [variable, rest @ ..] if variables.contains(variable) => rest,
+        _ => return false,
+    };
+    while let ["|", filter, after @ ..] = rest
+        && KEEP_TEXT.contains(filter)
+    {
+        rest = skip_parentheses(after);
+    }
+    rest.is_empty()
+}
+
+fn skip_parentheses<'t>(tokens: &'t [&'t str]) -> &'t [&'t str] {
+    match tokens {
+        ["(", inner @ ..] => split_before(inner, &[]).1.get(1..).unwrap_or_default(),
+        _ => tokens,
+    }
+}
+
+/// Splits before the first of `ends` outside of brackets, or before a bracket that closes an earlier one.
+fn split_before<'t>(tokens: &'t [&'t str], ends: &[&str]) -> (&'t [&'t str], &'t [&'t str]) {
+    let mut depth = 0;
+    let end = tokens.iter().position(|token| {
+        depth += i32::from("([{".contains(token)) - i32::from(")]}".contains(token));
+        depth < 0 || depth == 0 && ends.contains(token)
+    });
+    tokens.split_at(end.unwrap_or(tokens.len()))
+}

@@ -1,0 +1,69 @@
+//! The limits of the sandbox, and the ways in which a job fails.
+
+use std::io;
+use std::time::Duration;
+
+use crate::agent::hook::reconcile::template::engine::RenderError;
+
+/// The CPU time of one template. Elapsed time would fail a healthy template on a busy host.
+pub(super) const CPU_TIME_MAX: Duration = Duration::from_secs(4);
+
+/// The heap and the stack of a child, in bytes.
+pub(super) const MEMORY_BYTES_MAX: u64 = 512 << 20;
+
+/// The reason why a job has no result.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SandboxError {
+    /// The engine has refused a template or a `vars` document.
+    #[error(transparent)]
+    Template(#[from] RenderError),
+    /// The template of this name has ended its process.
+    #[error("{0}: {1}")]
+    Runaway(String, Runaway),
+    /// The host has failed, and not a template, so another try may succeed.
+    #[error("the process that renders templates has failed: {0}")]
+    Unavailable(#[from] io::Error),
+    #[error("the rendering was cancelled")]
+    Cancelled,
+}
+
+/// The way in which a template has ended its process.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Runaway {
+    #[error(
+        "the template takes too long (more than {} s of CPU time); look for nested loops, or a value that grows in a loop",
+        CPU_TIME_MAX.as_secs()
+    )]
+    Time,
+    #[error(
+        "the template needs too much memory (more than {} MiB, or than this process may use); look for a value that grows in a loop",
+        MEMORY_BYTES_MAX >> 20
+    )]
+    Memory,
+    #[error(
+        "its process was killed, probably because it needs too much memory for this host or unit; look for a value that grows in a loop"
+    )]
+    Killed,
+    #[error(
+        "a value is nested too deeply; look for one that contains itself, or is wrapped in a loop"
+    )]
+    Stack,
+    #[error(
+        "the template engine has crashed ({0}); simplify the template, and report this as a bug"
+    )]
+    Crash(String),
+}
+
+impl SandboxError {
+    /// Returns a few words for a status line, which all users can read; none if the error has no such words.
+    pub(crate) fn summary(&self) -> Option<&str> {
+        match self {
+            Self::Template(error) => error.fail_message.as_deref(),
+            Self::Runaway(_, Runaway::Time) => Some("takes too long"),
+            Self::Runaway(_, Runaway::Memory) => Some("needs too much memory"),
+            Self::Runaway(_, Runaway::Killed) => Some("killed, probably needs too much memory"),
+            Self::Runaway(_, Runaway::Stack) => Some("a value is nested too deeply"),
+            Self::Runaway(_, Runaway::Crash(_)) | Self::Unavailable(_) | Self::Cancelled => None,
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The work that the sandbox does for one hook, and the calls of the engine that do it. Pure.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::reconcile::template::engine::{
+    self, Input, Options, OrderVerdicts, Output, RenderError, Vars,
+};
+use crate::agent::hook::reconcile::template::host::HostFacts;
+
+/// The size of the stack on which a job must run. It is enough for the engine's limits on nesting.
+pub(super) const STACK_BYTES: usize = 32 << 20;
+
+/// The templates of a hook, with all their inputs except for the keys.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) templates: Vec<JobTemplate>,
+    /// The keys of the `vars` documents, as the hook file has them.
+    pub(crate) vars: Vec<String>,
+    pub(crate) host: HostFacts,
+    pub(crate) order_verdicts: OrderVerdicts,
+    pub(crate) task: Task,
+}
+
+/// The work for each template of a job. The checks need no keys, and give empty texts.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) enum Task {
+    #[default]
+    Render,
+    /// Compile the template, and look for unknown filters, tests and functions.
+    Check,
+    /// Only compile the template.
+    CheckSyntax,
+}
+
+/// One template of a job.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JobTemplate {
+    /// The name for messages.
+    pub(crate) name: String,
+    pub(crate) text: String,
+    pub(crate) options: Options,
+    /// The variables for `env()`.
+    pub(crate) environment: BTreeMap<String, String>,
+}
+
+/// The result of a job.
+#[derive(Debug, Default)]
+pub(crate) struct Rendering {
+    /// The text of each template, in the order of the hook file.
+    pub(crate) texts: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+    pub(crate) order_verdicts: OrderVerdicts,
+}
+
+impl Job {
+    /// Passes the output of each template to `emit`, and stops at the first error.
+    pub(super) fn execute(
+        &self,
+        tree: &Arc<Tree>,
+        fuel: Option<u64>,
+        mut emit: impl FnMut(Output),
+    ) -> Result<(), RenderError> {
+        let vars = Vars::load(&self.vars, tree, &self.host)?;
+
+        for template in &self.templates {
+            let JobTemplate {
+                name,
+                text,
+                options,
+                environment,
+            } = template;
+            let without_text = |warnings| Output {
+                text: String::new(),
+                warnings,
+                order_verdicts: OrderVerdicts::new(),
+            };
+
+            let output = match self.task {
+                Task::Render => engine::render(&Input {
+                    name,
+                    text,
+                    options: *options,
+                    tree,
+                    environment: &Arc::new(environment.clone()),
+                    vars: &vars,
+                    host: &self.host,
+                    order_verdicts: &self.order_verdicts,
+                    fuel,
+                })?,
+                Task::Check => without_text(engine::check(name, text, *options)?),
+                Task::CheckSyntax => {
+                    engine::check_syntax(name, text)?;
+                    without_text(Vec::new())
+                }
+            };
+            emit(output);
+        }
+        Ok(())
+    }
+}
+
+impl Rendering {
+    /// Adds the output of the next template. Files that share a template also share its warnings.
+    pub(super) fn push(&mut self, output: Output) {
+        self.texts.push(output.text);
+        self.order_verdicts.extend(output.order_verdicts);
+        for warning in output.warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Runs the template engine in child processes, so that a runaway template fails alone.
+//!
+//! A `job` has the templates of one hook. The `worker` sends it over the `wire` to a `child`, which is this executable.
+//! `failure` has the limits. A child lives only while jobs run or wait, so an idle host has none.
+//!
+//! A program that embeds the library cannot be a child unless it calls [`enable_template_sandbox`]. Without that call,
+//! jobs run on a thread, and only their number of steps is limited.
+
+mod child;
+mod failure;
+mod job;
+mod wire;
+mod worker;
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use worker::Worker;
+
+pub(crate) use failure::SandboxError;
+pub(crate) use job::{Job, JobTemplate, Rendering, Task};
+
+/// The CPU time after which a job counts as slow.
+const SLOW_AFTER: Duration = Duration::from_millis(250);
+
+/// The steps of the engine that a template may take without a child process.
+const FUEL_ON_THREAD: u64 = 20_000_000;
+
+/// The slots of running jobs, which bound their memory. Slow jobs have their own, so that they cannot hold up the others.
+static QUICK_SLOTS: Semaphore = Semaphore::const_new(2);
+static SLOW_SLOTS: Semaphore = Semaphore::const_new(2);
+
+/// Whether this executable can be started as a child.
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+
+/// The workers between two jobs. All jobs that run or wait share one pool, which ends with the last of them.
+#[derive(Default)]
+struct Pool(Mutex<Vec<Worker>>);
+
+/// Makes this program render templates in child processes, with limits on their memory and time.
+///
+/// Call it first in `main`. The children are this executable, and in them the call does not return.
+pub fn enable_template_sandbox() {
+    if std::env::args_os().skip(1).eq([child::ARGUMENT]) {
+        child::run();
+    }
+    IS_ENABLED.store(true, Ordering::Relaxed);
+}
+
+/// Runs a job at once, and blocks until it ends.
+pub(crate) fn run_blocking(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
+    Pool::default().run(job, tree, &mut |_| true)
+}
+
+/// Runs a job when a slot is free. Dropping the future kills its child.
+pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
+    if job.templates.is_empty() {
+        return Ok(Rendering::default());
+    }
+
+    let job = Arc::new(job);
+    match run_in_slot(&job, tree, false).await {
+        // The job has become slow while all slow slots were taken.
+        Err(SandboxError::Cancelled) => run_in_slot(&job, tree, true).await,
+        result => result,
+    }
+}
+
+async fn run_in_slot(
+    job: &Arc<Job>,
+    tree: &Arc<Tree>,
+    mut is_slow: bool,
+) -> Result<Rendering, SandboxError> {
+    let pool = Pool::join();
+    let slots = if is_slow { &SLOW_SLOTS } else { &QUICK_SLOTS };
+    let mut slot = slots.acquire().await.map_err(io::Error::other)?;
+
+    let job = Arc::clone(job);
+    let tree = Arc::clone(tree);
+    let (sender, receiver) = oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let result = pool.run(&job, &tree, &mut |cpu_time| {
+            if !is_slow && cpu_time > SLOW_AFTER {
+                let Ok(slow_slot) = SLOW_SLOTS.try_acquire() else {
+                    return false;
+                };
+                slot = slow_slot;
+                is_slow = true;
+            }
+            !sender.is_closed()
+        });
+
+        drop(slot);
+
+        // The caller may have cancelled the job. It need not wait for the end of the child.
+        let _ = sender.send(result);
+        drop(pool);
+    });
+    receiver.await.map_err(io::Error::other)?
+}
+
+impl Pool {
+    /// Returns the pool of the other jobs, or a new one if there are none.
+    fn join() -> Arc<Self> {
+        static SHARED: Mutex<Weak<Pool>> = Mutex::new(Weak::new());
+
+        let mut shared = lock(&SHARED);
+        let pool = shared.upgrade().unwrap_or_default();
+        *shared = Arc::downgrade(&pool);
+        pool
+    }
+
+    fn run(
+        &self,
+        job: &Job,
+        tree: &Arc<Tree>,
+        may_continue: &mut dyn FnMut(Duration) -> bool,
+    ) -> Result<Rendering, SandboxError> {
+        if job.templates.is_empty() {
+            return Ok(Rendering::default());
+        }
+        if !IS_ENABLED.load(Ordering::Relaxed) {
+            return run_on_thread(job, tree);
+        }
+
+        let mut worker = self.take_worker()?;
+        let rendering = worker.run(job, tree, may_continue)?;
+        if worker.is_reusable() {
+            lock(&self.0).push(worker);
+        }
+        Ok(rendering)
+    }
+
+    fn take_worker(&self) -> io::Result<Worker> {
+        let idle = lock(&self.0).pop();
+
+        // The kernel may have killed an idle child, for which the next template must not be blamed.
+        if let Some(mut worker) = idle
+            && worker.is_reusable()
+        {
+            return Ok(worker);
+        }
+        Worker::start()
+    }
+}
+
+fn run_on_thread(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
+    let execute = || {
+        let mut rendering = Rendering::default();
+        job.execute(tree, Some(FUEL_ON_THREAD), |output| rendering.push(output))?;
+        Ok(rendering)
+    };
+
+    std::thread::scope(|scope| {
+        std::thread::Builder::new()
+            .stack_size(job::STACK_BYTES)
+            .spawn_scoped(scope, execute)?
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

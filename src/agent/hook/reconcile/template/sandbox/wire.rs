@@ -1,0 +1,47 @@
+//! The messages between the parent and a child. Each is a frame: a length, followed by that many bytes.
+//!
+//! The parent sends a job with the index of its keys. It then reads replies until it has all texts, or an error.
+
+use std::io::{self, Read, Write};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::agent::hook::reconcile::template::engine::{OrderVerdicts, RenderError};
+
+/// A message of the child.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Reply {
+    /// The child waits for a frame with this page of the keys.
+    NeedsPage(usize),
+    /// The next frame is the text of the current template.
+    Rendered {
+        warnings: Vec<String>,
+        order_verdicts: OrderVerdicts,
+    },
+    Failed(RenderError),
+}
+
+/// Writes a frame with JSON.
+pub(super) fn send(stream: impl Write, message: &impl Serialize) -> io::Result<()> {
+    write_frame(stream, &serde_json::to_vec(message)?)
+}
+
+/// Reads a frame with JSON.
+pub(super) fn receive<T: DeserializeOwned>(stream: impl Read) -> io::Result<T> {
+    Ok(serde_json::from_slice(&read_frame(stream)?)?)
+}
+
+pub(super) fn write_frame(mut stream: impl Write, bytes: &[u8]) -> io::Result<()> {
+    // Write once, so that the reader does not wake up for the length alone.
+    stream.write_all(&[&bytes.len().to_ne_bytes(), bytes].concat())
+}
+
+pub(super) fn read_frame(mut stream: impl Read) -> io::Result<Vec<u8>> {
+    let mut length = [0; size_of::<usize>()];
+    stream.read_exact(&mut length)?;
+
+    let mut bytes = vec![0; usize::from_ne_bytes(length)];
+    stream.read_exact(&mut bytes)?;
+    Ok(bytes)
+}

@@ -1,0 +1,254 @@
+//! The parent's side of a child process: it starts the child, serves its keys, limits its time, and explains its end.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant};
+
+use nix::libc::{SIGABRT, SIGKILL, SIGSEGV};
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
+
+use super::child::{ALLOCATION_FAILED, ARGUMENT, PANIC_STATUS};
+use super::failure::{CPU_TIME_MAX, Runaway, SandboxError};
+use super::job::{Job, Rendering};
+use super::wire::{self, Reply};
+use crate::agent::hook::reconcile::keys::tree::{Pages, Tree};
+use crate::agent::hook::reconcile::template::engine::Output;
+
+/// The running executable, also after an upgrade has replaced or removed its file.
+const OWN_EXECUTABLE: &str = "/proc/self/exe";
+
+/// One heap that grows in huge pages. A child starts with fresh memory, whose page faults would be much of its cost.
+const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1:\
+    glibc.malloc.top_pad=0x400000:glibc.malloc.mmap_threshold=0x400000";
+
+/// The interval at which the limits of a silent child are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The elapsed time of one template after which its child is given up, because it is stopped or gets almost no CPU.
+const STALL_MAX: Duration = Duration::from_secs(120);
+
+/// The CPU time up to which a child gets another job. It bounds the memory that earlier jobs can have left behind.
+const REUSE_CPU_TIME_MAX: Duration = Duration::from_millis(100);
+
+/// A child process, which is killed when this is dropped.
+pub(super) struct Worker {
+    child: Child,
+    socket: UnixStream,
+    stderr: UnixStream,
+}
+
+/// The socket of a worker during a job. Each read and write checks the limits, and fails with a [`SandboxError`] inside.
+struct Supervised<'w> {
+    worker: &'w Worker,
+    may_continue: &'w mut dyn FnMut(Duration) -> bool,
+    /// The name of the current template.
+    name: &'w str,
+    /// The time, and the child's CPU time, at which that template began.
+    began: Instant,
+    cpu_before: Duration,
+}
+
+impl Worker {
+    pub(super) fn start() -> io::Result<Self> {
+        let (socket, child_socket) = UnixStream::pair()?;
+        let (stderr, child_stderr) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(CHECK_INTERVAL))?;
+        socket.set_write_timeout(Some(CHECK_INTERVAL))?;
+        stderr.set_nonblocking(true)?;
+
+        // A chroot may have no /proc.
+        let program = if Path::new(OWN_EXECUTABLE).exists() {
+            OWN_EXECUTABLE.into()
+        } else {
+            std::env::args_os().next().unwrap_or_default()
+        };
+
+        let child = Command::new(program)
+            .arg0("etcdctl")
+            .arg(ARGUMENT)
+            .env("GLIBC_TUNABLES", MALLOC_TUNABLES)
+            .env_remove("RUST_BACKTRACE")
+            .stdin(OwnedFd::from(child_socket))
+            .stdout(OwnedFd::from(child_stderr.try_clone()?))
+            .stderr(OwnedFd::from(child_stderr))
+            .spawn()?;
+        Ok(Self {
+            child,
+            socket,
+            stderr,
+        })
+    }
+
+    /// Runs a job. `may_continue` is called regularly with the child's CPU time, and cancels the job by returning false.
+    ///
+    /// After an error the worker must be dropped.
+    pub(super) fn run(
+        &mut self,
+        job: &Job,
+        tree: &Tree,
+        may_continue: &mut dyn FnMut(Duration) -> bool,
+    ) -> Result<Rendering, SandboxError> {
+        let pages = Pages::split(tree);
+        let mut rendering = Rendering::default();
+
+        for template in &job.templates {
+            let mut stream = Supervised {
+                worker: self,
+                may_continue,
+                name: &template.name,
+                began: Instant::now(),
+                cpu_before: self.read_cpu_time()?,
+            };
+
+            let is_first = rendering.texts.is_empty();
+            if is_first && let Err(error) = wire::send(&mut stream, &(job, pages.to_index())) {
+                return Err(self.explain(&template.name, error));
+            }
+
+            match stream.receive_output(&pages) {
+                Ok(output) => rendering.push(output),
+                Err(error) => return Err(self.explain(&template.name, error)),
+            }
+        }
+        Ok(rendering)
+    }
+
+    /// Returns whether the child is alive, and has done little work so far.
+    pub(super) fn is_reusable(&mut self) -> bool {
+        let is_alive = matches!(self.child.try_wait(), Ok(None));
+        is_alive
+            && self
+                .read_cpu_time()
+                .is_ok_and(|used| used < REUSE_CPU_TIME_MAX)
+    }
+
+    fn read_cpu_time(&self) -> io::Result<Duration> {
+        let pid = Pid::from_raw(self.child.id().cast_signed());
+        Ok(clock_getcpuclockid(pid)?.now()?.into())
+    }
+
+    /// Returns the cause of an error of the socket while the template `name` was rendered.
+    fn explain(&mut self, name: &str, error: io::Error) -> SandboxError {
+        let error = match error.downcast::<SandboxError>() {
+            Ok(known) => return known,
+            Err(other) => other,
+        };
+        let has_ended = matches!(
+            error.kind(),
+            ErrorKind::UnexpectedEof | ErrorKind::BrokenPipe | ErrorKind::ConnectionReset
+        );
+        if !has_ended {
+            return error.into();
+        }
+
+        // The status is lost if this process has inherited an ignored SIGCHLD.
+        let status = self.child.wait().unwrap_or_default();
+        let mut message = String::new();
+        let _ = self.stderr.read_to_string(&mut message);
+        let ending = match message.trim().lines().next() {
+            Some(line) => line.to_owned(),
+            None => status.to_string(),
+        };
+
+        let has_crashed = status.code() == Some(PANIC_STATUS)
+            || matches!(status.signal(), Some(SIGABRT | SIGSEGV));
+        let runaway = if message.contains(ALLOCATION_FAILED) {
+            Runaway::Memory
+        } else if message.contains("stack overflow") {
+            Runaway::Stack
+        } else if status.signal() == Some(SIGKILL) {
+            Runaway::Killed
+        } else if has_crashed {
+            Runaway::Crash(ending)
+        } else {
+            return io::Error::other(ending).into();
+        };
+        SandboxError::Runaway(name.to_owned(), runaway)
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        // Both fail only if the child is gone already.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Supervised<'_> {
+    /// Serves pages until the child has rendered the current template.
+    fn receive_output(&mut self, pages: &Pages<'_>) -> io::Result<Output> {
+        loop {
+            match wire::receive(&mut *self)? {
+                Reply::NeedsPage(number) => wire::write_frame(&mut *self, &pages.encode(number))?,
+                Reply::Failed(error) => {
+                    return Err(io::Error::other(SandboxError::Template(error)));
+                }
+                Reply::Rendered {
+                    warnings,
+                    order_verdicts,
+                } => {
+                    let text =
+                        String::from_utf8(wire::read_frame(self)?).map_err(io::Error::other)?;
+                    return Ok(Output {
+                        text,
+                        warnings,
+                        order_verdicts,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Repeats a read or a write that times out, until it succeeds or a limit is exceeded.
+    fn transfer(
+        &mut self,
+        mut attempt: impl FnMut(&UnixStream) -> io::Result<usize>,
+    ) -> io::Result<usize> {
+        loop {
+            self.check_limits().map_err(io::Error::other)?;
+            match attempt(&self.worker.socket) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                result => return result,
+            }
+        }
+    }
+
+    fn check_limits(&mut self) -> Result<(), SandboxError> {
+        let cpu_time = self.worker.read_cpu_time()?;
+        if cpu_time > self.cpu_before + CPU_TIME_MAX {
+            return Err(SandboxError::Runaway(self.name.to_owned(), Runaway::Time));
+        }
+
+        if self.began.elapsed() > STALL_MAX {
+            let cause = format!("it got almost no CPU time for {} s", STALL_MAX.as_secs());
+            return Err(io::Error::other(cause).into());
+        }
+
+        if !(self.may_continue)(cpu_time) {
+            return Err(SandboxError::Cancelled);
+        }
+        Ok(())
+    }
+}
+
+impl Read for Supervised<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.transfer(|mut socket| socket.read(buffer))
+    }
+}
+
+impl Write for Supervised<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.transfer(|mut socket| socket.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

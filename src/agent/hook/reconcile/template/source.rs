@@ -1,0 +1,261 @@
+//! A pass over the source of a template, for what the engine has no setting for. Pure.
+//!
+//! It refuses chains that would overflow the stack of the engine's compiler, and routes filters, slices and the
+//! operands of `~` through the checks of `filters`. Lines keep their numbers.
+
+use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
+
+/// Maximum number of tokens of an expression, not counting the other items of a list; and of open `elif`s.
+const CHAIN_MAX: usize = 2000;
+
+/// Maximum depth of brackets and blocks, which is that of the engine.
+const DEPTH_MAX: usize = 150;
+
+/// Words that bind less tightly than `~`.
+const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "recursive"];
+
+/// An exceeded limit, at this line.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}: the template is too complex (at most {CHAIN_MAX} tokens in an expression, {CHAIN_MAX} elif, and {DEPTH_MAX} levels of nesting)"
+)]
+pub(crate) struct TooComplex(usize);
+
+/// Texts to insert, by offset.
+type Insertions = Vec<(usize, &'static str)>;
+
+/// Returns the template with its checks. Syntax errors are left to the engine.
+pub(crate) fn instrument(text: &str) -> Result<String, TooComplex> {
+    let mut insertions = scan(text, |_, _| {})?;
+    insertions.sort_by_key(|(at, _)| *at);
+    let (mut result, mut copied) = (String::new(), 0);
+    for (at, insertion) in insertions {
+        result.extend([&text[copied..at], insertion]);
+        copied = at;
+    }
+    Ok(result + &text[copied..])
+}
+
+/// Returns the offset and the tokens of each expression and statement. It stops at an exceeded limit.
+pub(crate) fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
+    let mut tags = Vec::new();
+    let _ = scan(text, |start, end| {
+        let mut rest = text[start..end].trim_matches(['-', '+']).trim();
+        let mut tokens = Vec::new();
+        while !rest.is_empty() {
+            let first = token(rest);
+            tokens.push(first);
+            rest = rest[first.len()..].trim_start();
+        }
+        tags.push((start, tokens));
+    });
+    tags
+}
+
+/// Returns the checks to insert, and calls `visit` with the bounds of the inside of each tag.
+fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, TooComplex> {
+    let mut insertions = Insertions::new();
+    let mut blocks = Blocks::default();
+    let mut at = 0;
+    while let Some(start) = text[at..].find('{').map(|found| at + found) {
+        let rest = &text[start..];
+        let too_complex = || TooComplex(text[..start].matches('\n').count() + 1);
+        let keyword = statement(rest);
+        blocks.visit(
+            keyword,
+            start + rest.find(keyword).unwrap_or(0),
+            &mut insertions,
+        );
+        if blocks.elifs > CHAIN_MAX || blocks.open.len() > DEPTH_MAX {
+            return Err(too_complex());
+        }
+        at = if let Some(comment) = rest.strip_prefix("{#") {
+            comment.find("#}").map_or(text.len(), |end| start + end + 4)
+        } else if statement(rest) == "raw" {
+            let mut tags = rest.match_indices("{%").map(|(tag, _)| start + tag);
+            tags.find(|tag| statement(&text[*tag..]) == "endraw")
+                .unwrap_or(text.len())
+        } else if rest.starts_with("{{") || rest.starts_with("{%") {
+            let end = instrument_tag(text, start + 2, &mut insertions).ok_or_else(too_complex)?;
+            visit(start + 2, end);
+            end
+        } else {
+            start + 1
+        };
+    }
+    Ok(insertions)
+}
+
+/// The open `if` and `for` blocks.
+#[derive(Default)]
+struct Blocks {
+    open: Vec<Block>,
+    /// The number of their `elif`s, each of which nests in the engine.
+    elifs: usize,
+}
+
+enum Block {
+    /// An `if`, with the number of `elif`s outside of it.
+    If(usize),
+    /// The body of a loop, with the offsets of its `break`s.
+    For(Vec<usize>),
+    /// The `else` of a loop.
+    Else,
+}
+
+impl Blocks {
+    /// Handles the keyword of a statement, at an offset.
+    fn visit(&mut self, keyword: &str, at: usize, insertions: &mut Insertions) {
+        match (keyword, self.open.last_mut()) {
+            ("if", _) => self.open.push(Block::If(self.elifs)),
+            ("for", _) => self.open.push(Block::For(Vec::new())),
+            ("elif", _) => self.elifs += 1,
+            ("break", _) => {
+                if let Some(Block::For(breaks)) = self
+                    .open
+                    .iter_mut()
+                    .rfind(|block| matches!(block, Block::For(_)))
+                {
+                    breaks.push(at);
+                }
+            }
+            // The engine takes a loop that breaks at its first item for an empty one, and would run its `else`.
+            ("else", Some(Block::For(breaks))) => {
+                for at in breaks.drain(..) {
+                    insertions.extend(
+                        ["if ", BROKE, "(loop.first) %}{% endif %}{% "].map(|text| (at, text)),
+                    );
+                }
+                insertions.extend(
+                    [" %}{% if not ", BROKE, "(false)"].map(|text| (at + keyword.len(), text)),
+                );
+                self.open.pop();
+                self.open.push(Block::Else);
+            }
+            ("endif" | "endfor", _) => match self.open.pop() {
+                Some(Block::If(outside)) => self.elifs = outside,
+                Some(Block::Else) => insertions.push((at, "endif %}{% ")),
+                Some(Block::For(_)) | None => {}
+            },
+            _ => {}
+        }
+    }
+}
+
+/// Removes the inserted names from a part of a template, for a message.
+pub(crate) fn restore(text: &str) -> String {
+    let text = text.replace(&format!("|{OPERAND} "), "");
+    text.replace(&format!(" {DEFINED}"), "")
+        .replace(CHECKED, "")
+}
+
+/// Returns the keyword if `text` begins with a statement.
+fn statement(text: &str) -> &str {
+    let inside = text.strip_prefix("{%").unwrap_or_default();
+    token(inside.trim_start_matches(['-', '+']).trim_start())
+}
+
+fn is_word(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '_'
+}
+
+/// Returns the first token: a string, a number, a name, the end of a statement, or one character.
+fn token(text: &str) -> &str {
+    let Some(first) = text.chars().next() else {
+        return text;
+    };
+    let mut before = ' ';
+    let end = match first {
+        '"' | '\'' => {
+            let closes = |letter| {
+                let is_escaped = before == '\\';
+                before = if is_escaped { ' ' } else { letter };
+                letter == first && !is_escaped
+            };
+            text[1..].find(closes).map(|end| end + 2)
+        }
+        '0'..='9' => text.find(|letter| {
+            let is_exponent = matches!(std::mem::replace(&mut before, letter), 'e' | 'E');
+            !(is_word(letter) || is_exponent && matches!(letter, '-' | '+'))
+        }),
+        _ if is_word(first) => text.find(|letter| !is_word(letter)),
+        _ if text.starts_with("%}") => Some(2),
+        _ => Some(first.len_utf8()),
+    };
+    &text[..end.unwrap_or(text.len())]
+}
+
+/// The inside of a tag, or of a pair of brackets.
+#[derive(Default)]
+struct Level {
+    /// The number of tokens of the current item, and of the longest earlier one.
+    length: usize,
+    longest: usize,
+    /// Whether the current operand follows a `~`.
+    is_concatenated: bool,
+    /// The offset of the current operand.
+    operand: usize,
+    /// In a subscript, the start and the end of its subject.
+    subject: Option<(usize, usize)>,
+}
+
+/// Instruments the tag whose inside begins at `at`. Returns its end; `None` if it exceeds a limit.
+fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Option<usize> {
+    let (mut level, mut outer) = (Level::default(), Vec::<Level>::new());
+    let (mut before, mut follows_operand) = ("", false);
+    // The lengths of all outer levels.
+    let mut enclosing = 0;
+    loop {
+        let start = text.len() - text[at..].trim_start().len();
+        let token = token(&text[start..]);
+        let is_keyword = KEYWORDS.contains(&token) && before != ".";
+        let ends_operand = is_keyword || token == "%}" || "~+-=!<>,:)]}".contains(token);
+        if follows_operand && ends_operand {
+            if level.is_concatenated || token == "~" {
+                insertions.extend([(at, "|"), (at, OPERAND), (at, " ")]);
+            }
+            level.is_concatenated = token == "~";
+        }
+        let is_atom = !is_keyword
+            && token != "is"
+            && token.starts_with(|first| is_word(first) || "\"'".contains(first));
+        level.length += 1;
+        match token {
+            "" | "%}" => return Some(start),
+            "(" | "[" | "{" => {
+                let subject = (follows_operand && token == "[").then_some((level.operand, at));
+                if !follows_operand {
+                    level.operand = start;
+                }
+                enclosing += level.length;
+                outer.push(std::mem::take(&mut level));
+                level.subject = subject;
+            }
+            ")" | "]" | "}" => {
+                let Some(parent) = outer.pop() else {
+                    return Some(start);
+                };
+                enclosing -= parent.length;
+                let inner = std::mem::replace(&mut level, parent);
+                level.length += inner.length.max(inner.longest);
+            }
+            "," => level.longest = level.longest.max(std::mem::take(&mut level.length)),
+            ":" => {
+                if let Some((from, to)) = level.subject.take() {
+                    insertions.extend([(from, " "), (from, DEFINED), (from, "("), (to, ")")]);
+                }
+            }
+            _ if before == "|" && is_checked(token) => insertions.push((start, CHECKED)),
+            // Adjacent strings are one operand.
+            _ if is_atom && before != "." && !before.ends_with(['"', '\'']) => {
+                level.operand = start
+            }
+            _ => {}
+        }
+        if enclosing + level.length > CHAIN_MAX || outer.len() > DEPTH_MAX {
+            return None;
+        }
+        follows_operand = is_atom || ")]}".contains(token);
+        (at, before) = (start + token.len(), token);
+    }
+}

@@ -1,0 +1,157 @@
+//! The rules by which a value of a template becomes text. Pure.
+
+use std::fmt;
+
+use minijinja::value::{Kwargs, Value, ValueKind};
+use minijinja::{AutoEscape, Error, ErrorKind, Output, State};
+
+use crate::agent::hook::reconcile::keys::tree::TreeNode;
+
+/// Maximum depth of a value that becomes text; above that of JSON.
+const DEPTH_MAX: usize = 150;
+
+/// Maximum size of a rendered file, and of a text in a template, in bytes.
+pub(crate) const TEXT_BYTES_MAX: usize = 32 << 20;
+
+/// The prefix of the name of a checked filter.
+pub(crate) const CHECKED: &str = "__checked_";
+
+/// The filter for each operand of `~`.
+pub(crate) const OPERAND: &str = "__operand";
+
+/// Returns an error of a template.
+pub(crate) fn invalid(reason: impl fmt::Display) -> Error {
+    Error::new(ErrorKind::InvalidOperation, reason.to_string())
+}
+
+/// Returns all arguments by name; `names` are those of the positional ones.
+pub(crate) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Error> {
+    let mut all = Vec::new();
+    for (index, argument) in arguments.iter().enumerate() {
+        if argument.is_kwargs() {
+            for name in argument.try_iter()? {
+                all.push((name.to_string(), argument.get_item(&name)?));
+            }
+        } else {
+            let name = names
+                .get(index)
+                .ok_or_else(|| invalid("too many arguments"))?;
+            all.push((String::from(*name), argument.clone()));
+        }
+    }
+    Ok(all.into_iter().collect())
+}
+
+/// Fails if a text of this size is too long.
+pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
+    if bytes > TEXT_BYTES_MAX {
+        return Err(invalid(format!(
+            "a text is longer than {} MiB",
+            TEXT_BYTES_MAX >> 20
+        )));
+    }
+    Ok(())
+}
+
+/// Fails if a value at this depth is nested too deeply.
+pub(crate) fn check_depth(depth: usize) -> Result<(), Error> {
+    if depth > DEPTH_MAX {
+        return Err(invalid("a value is nested too deeply"));
+    }
+    Ok(())
+}
+
+/// Returns the first line break or control character, other than a tab.
+pub(crate) fn find_control(text: &str) -> Option<char> {
+    text.chars().find(|letter| {
+        letter.is_control() && *letter != '\t' || matches!(letter, '\u{2028}' | '\u{2029}')
+    })
+}
+
+/// Whether all line breaks in a value are the template's own, or allowed by `| safe`.
+pub(crate) fn is_printable(value: &Value) -> bool {
+    value.is_safe() || value.as_str().and_then(find_control).is_none()
+}
+
+/// Fails for a missing value. The result of `x if false` is empty, not missing.
+pub(crate) fn check_defined(state: &mut State, value: &Value) -> Result<(), Error> {
+    if value.is_undefined() {
+        state.format(value.clone())?;
+    }
+    Ok(())
+}
+
+/// Fails for a missing value at any depth of lists and mappings.
+pub(crate) fn check_complete(state: &mut State, value: &Value, depth: usize) -> Result<(), Error> {
+    let kind = value.kind();
+    if !matches!(kind, ValueKind::Seq | ValueKind::Iterable | ValueKind::Map)
+        || value.downcast_object_ref::<TreeNode>().is_some()
+    {
+        return check_defined(state, value);
+    }
+    check_depth(depth)?;
+
+    for item in value.try_iter()? {
+        state.consume_fuel(1)?;
+        let item = if kind == ValueKind::Map {
+            value.get_item(&item)?
+        } else {
+            item
+        };
+        check_complete(state, &item, depth + 1)?;
+    }
+    Ok(())
+}
+
+/// Prepares a value for use as text: a boolean is in lower case, as in JSON; null and missing values are errors.
+pub(crate) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
+    check_complete(state, value, 0)?;
+    check_size(value.as_str().map_or(0, str::len))?;
+    if value.is_none() {
+        return Err(invalid(
+            "a value is null; check it first, or use `| default('', true)`",
+        ));
+    }
+    if value.kind() == ValueKind::Bool {
+        return Ok(Value::from(value.is_true().to_string()));
+    }
+    Ok(value.clone())
+}
+
+/// Prints a value, which may add no line unless it is marked as safe.
+pub(crate) fn print(out: &mut Output, state: &mut State, value: &Value) -> Result<(), Error> {
+    // The engine has refused a missing value; this one is empty.
+    if value.is_undefined() {
+        return Ok(());
+    }
+
+    // Most values are one line of text, which needs no copy.
+    if value.kind() == ValueKind::String
+        && let Some(text) = value.as_str()
+        && matches!(state.auto_escape(), AutoEscape::Custom(_))
+        && find_control(text).is_none()
+    {
+        check_size(text.len())?;
+        return Ok(out.write_str(text)?);
+    }
+
+    let text = as_text(state, value)?.to_string();
+    let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
+    match find_control(&text).filter(|_| is_checked) {
+        Some('\n' | '\r') if find_control(text.trim_end()).is_none() => Err(invalid(
+            "a value ends in a line break, as the output of echo does; write `| trim` after it, or `| safe` to keep it",
+        )),
+        Some('\n' | '\r' | '\u{85}' | '\u{2028}' | '\u{2029}') => Err(invalid(
+            "a value has a line break; write `| safe` after it if it may have several lines, or `| trim` before other filters \
+             if it only ends in one",
+        )),
+        Some(letter) => Err(invalid(format!(
+            "a value has the control character U+{:04X}; write `| safe` after it if it may",
+            u32::from(letter)
+        ))),
+        None if matches!(state.auto_escape(), AutoEscape::Html | AutoEscape::Json) => {
+            minijinja::escape_formatter(out, state, value)
+        }
+        None => Ok(out.write_str(&text)?),
+    }
+}

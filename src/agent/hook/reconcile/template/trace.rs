@@ -1,0 +1,340 @@
+//! The keys behind an error of a template. An error names them and never has a value, which may be a password.
+//!
+//! The engine's values carry no origin, and it reads a node's fields without a context. So the thread of a rendering
+//! records what is read, and an error is matched against that. A text is recognized by the address of its bytes, which stays
+//! the same in variables, lists and arguments.
+
+use std::cell::RefCell;
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
+
+use minijinja::Error;
+use minijinja::value::Value;
+
+use super::text::{find_control, invalid};
+use crate::agent::hook::reconcile::keys::tree::{NotWatched, Tree, TreeNode};
+use crate::util::user_file::excerpt;
+
+/// The number of keys that an error names if the origin of its value is unknown.
+const KEYS_MAX: usize = 3;
+
+/// The memory of derived texts below which unused ones are not looked for, and the memory that recording one takes.
+const SWEEP_BYTES_MIN: usize = 64 << 10;
+const RECORD_BYTES: usize = 64;
+
+thread_local! {
+    static TRACE: RefCell<Trace> = RefCell::default();
+}
+
+#[derive(Default)]
+struct Trace {
+    template: String,
+    /// The values that were read, by their address.
+    reads: ByAddress<Read>,
+    /// The texts that were made from values, by their address. Holding a text keeps its address from being reused.
+    derived: ByAddress<(Arc<str>, Origin)>,
+    /// The bytes that may be added to `derived` before its unused texts are dropped.
+    bytes_until_sweep: usize,
+    /// The address of the latest read.
+    latest: usize,
+    clock: u64,
+    /// The input of the step that failed.
+    culprit: Option<Value>,
+}
+
+type ByAddress<T> = HashMap<usize, T, BuildHasherDefault<AddressHasher>>;
+
+/// A multiplicative hash, which is cheaper than the default one. No user chooses the addresses.
+#[derive(Default)]
+struct AddressHasher(u64);
+
+impl Hasher for AddressHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.write_usize(usize::from(*byte));
+        }
+    }
+
+    fn write_usize(&mut self, address: usize) {
+        self.0 = (self.0 ^ address as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn finish(&self) -> u64 {
+        // The table uses the low bits, which alignment leaves zero.
+        self.0 ^ (self.0 >> 32)
+    }
+}
+
+struct Read {
+    key: Arc<str>,
+    value: Arc<str>,
+    time: u64,
+}
+
+/// The source of a text.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Origin {
+    /// The key whose value the text is, or was made from.
+    pub(crate) key: Option<Arc<str>>,
+    /// Whether the template has said `| string`, and so knows that it is text.
+    pub(crate) is_declared_text: bool,
+}
+
+impl Origin {
+    pub(crate) fn from_key(key: &Arc<str>) -> Self {
+        Self {
+            key: Some(Arc::clone(key)),
+            is_declared_text: false,
+        }
+    }
+}
+
+impl Trace {
+    fn add_derived(&mut self, text: Arc<str>, origin: Origin) {
+        if self.bytes_until_sweep == 0 {
+            self.derived
+                .retain(|_, (held, _)| Arc::strong_count(held) > 1);
+            self.bytes_until_sweep = SWEEP_BYTES_MIN.max(self.derived.len() * RECORD_BYTES);
+        }
+
+        self.bytes_until_sweep = self
+            .bytes_until_sweep
+            .saturating_sub(text.len() + RECORD_BYTES);
+        self.derived.insert(text.as_ptr().addr(), (text, origin));
+    }
+}
+
+/// Begins the rendering of a template on this thread.
+pub(crate) fn begin(template: &str) {
+    TRACE.set(Trace {
+        template: template.to_owned(),
+        ..Trace::default()
+    });
+}
+
+/// Releases the values that a rendering has read.
+pub(crate) fn end() {
+    TRACE.take();
+}
+
+/// Returns the number of different values that the rendering has read.
+pub(crate) fn count_reads() -> usize {
+    TRACE.with_borrow(|trace| trace.reads.len())
+}
+
+/// Returns the value of a node, and records the read.
+pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
+    let value = node.value.as_ref()?;
+    TRACE.with_borrow_mut(|trace| {
+        trace.clock += 1;
+        trace.latest = value.as_ptr().addr();
+
+        let read = trace.reads.entry(trace.latest).or_insert_with(|| Read {
+            key: shorten_key(node),
+            value: Arc::clone(value),
+            time: 0,
+        });
+        read.time = trace.clock;
+    });
+    Some(Arc::clone(value))
+}
+
+/// Returns the key of a node for messages. The usual key needs no allocation.
+fn shorten_key(node: &TreeNode) -> Arc<str> {
+    const SHORT_BYTES_MAX: usize = 80;
+
+    let key = node.stored_key();
+    if key.len() == node.key.len() && key.len() <= SHORT_BYTES_MAX {
+        return Arc::clone(&node.key);
+    }
+    excerpt(key).into()
+}
+
+/// Returns a result of [`read`], and makes it the latest.
+pub(crate) fn read_again(value: &Arc<str>) -> Arc<str> {
+    TRACE.with_borrow_mut(|trace| {
+        trace.clock += 1;
+        trace.latest = value.as_ptr().addr();
+        if let Some(read) = trace.reads.get_mut(&value.as_ptr().addr()) {
+            read.time = trace.clock;
+        }
+    });
+    Arc::clone(value)
+}
+
+/// Returns whether a value is the whole, unchanged value of a key.
+pub(crate) fn is_key_value(value: &Value) -> bool {
+    let is_read =
+        |text: &str| TRACE.with_borrow(|trace| trace.reads.contains_key(&text.as_ptr().addr()));
+    value.as_str().is_some_and(is_read)
+}
+
+/// Returns what is known about the source of a text.
+pub(crate) fn find_origin(value: &Value) -> Origin {
+    let Some(text) = value.as_str() else {
+        return Origin::default();
+    };
+
+    let address = text.as_ptr().addr();
+    TRACE.with_borrow(|trace| {
+        if let Some(read) = trace.reads.get(&address) {
+            return Origin::from_key(&read.key);
+        }
+        if let Some((_, origin)) = trace.derived.get(&address) {
+            return origin.clone();
+        }
+
+        // A macro or a `set` block returns a safe copy of what it has printed.
+        match trace.reads.get(&trace.latest) {
+            Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
+                Origin::from_key(&read.key)
+            }
+            Some(_) | None => Origin::default(),
+        }
+    })
+}
+
+/// Records the source of a text, and returns the text with a fixed address. Another value is returned as it is.
+pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
+    let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
+        return value;
+    };
+    TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
+
+    // MiniJinja stores a short text inline, unless it is safe or made from an `Arc`.
+    if value.is_safe() {
+        value
+    } else {
+        Value::from(text)
+    }
+}
+
+/// Returns a copy of the result of `| string`, so that other uses of its input are still checked.
+pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
+    let copy = match text.as_str() {
+        Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
+        Some(content) => Value::from(content),
+        None => text.clone(),
+    };
+    origin.is_declared_text = true;
+    with_origin(copy, &origin)
+}
+
+/// Returns the key of a text for a message, or else the key that was read last.
+pub(crate) fn describe_origin(value: &Value) -> Option<String> {
+    value.as_str()?;
+    if let Some(key) = find_origin(value).key {
+        return Some(format!("key {key}"));
+    }
+    TRACE.with_borrow(|trace| {
+        Some(format!(
+            "last read: {}",
+            trace.reads.get(&trace.latest)?.key
+        ))
+    })
+}
+
+/// Records the input of a step that failed. The innermost step counts.
+pub(crate) fn blame(input: Option<&Value>) {
+    TRACE.with_borrow_mut(|trace| trace.culprit = trace.culprit.take().or_else(|| input.cloned()));
+}
+
+/// Returns the keys that an error is about, and says how certain that is.
+pub(crate) fn describe() -> Option<String> {
+    let trace = TRACE.take();
+    let text = trace.culprit.as_ref().and_then(Value::as_str);
+    if let Some(read) = text.and_then(|text| trace.reads.get(&text.as_ptr().addr())) {
+        return Some(format!("key {}", read.key));
+    }
+    if let Some((_, origin)) = text.and_then(|text| trace.derived.get(&text.as_ptr().addr()))
+        && let Some(key) = &origin.key
+    {
+        return Some(format!("key {key}"));
+    }
+
+    let mut reads: Vec<&Read> = trace.reads.values().collect();
+    reads.sort_by_key(|read| Reverse(read.time));
+    if let Some(read) = text.and_then(|text| find_source(text, &reads)) {
+        return Some(format!("probably from key {}", read.key));
+    }
+    let keys: Vec<&str> = reads.iter().take(KEYS_MAX).map(|read| &*read.key).collect();
+    (!keys.is_empty()).then(|| format!("last read: {}", keys.join(", ")))
+}
+
+/// Returns the first value of which a text is a part or a JSON field, or which has put a control character into it.
+fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
+    /// Bounds the searches in a long text.
+    const PARTS_MAX: usize = 100;
+    let json = serde_json::to_string(text)
+        .ok()
+        .filter(|_| !text.is_empty())?;
+    let whole = reads
+        .iter()
+        .find(|read| read.value.contains(text) || read.value.contains(&json));
+    let parts = reads
+        .iter()
+        .filter(|read| find_control(&read.value).is_some());
+    whole
+        .or_else(|| {
+            parts
+                .take(PARTS_MAX)
+                .find(|read| text.contains(&*read.value))
+        })
+        .copied()
+}
+
+/// Returns a key for an error. A template may build a key from a value, so a name is left out unless it exists or is
+/// written in the template.
+pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
+    TRACE.with_borrow_mut(|trace| {
+        let (key, mut end) = (excerpt(key), 0);
+        let names = key.split('/').map(|name| {
+            end += name.len() + 1;
+            let is_known = trace.template.contains(name) || tree.find(&key[..end - 1]).is_some();
+            if is_known || trace.reads.is_empty() {
+                name
+            } else {
+                "..."
+            }
+        });
+        let shown = names.collect::<Vec<_>>().join("/");
+        if shown == key {
+            // The error is about this key, and no other.
+            trace.reads.clear();
+        }
+        shown
+    })
+}
+
+/// Returns the clean form of a key that the hook watches.
+pub(crate) fn check_watched(tree: &Tree, key: &str) -> Result<String, Error> {
+    tree.watched(key).map_err(|mut error| {
+        let (NotWatched::Outside(key, _) | NotWatched::Hidden(key, _)) = &mut error;
+        *key = show_key(tree, key);
+        invalid(error)
+    })
+}
+
+/// Removes the operands from those messages of the engine that have any.
+pub(crate) fn remove_operands(message: &str) -> &str {
+    let replacements = [
+        (
+            "unable to calculate",
+            "division by zero, or a number out of range",
+        ),
+        (
+            "invalid conversion type",
+            "invalid conversion type in a format",
+        ),
+        (
+            "expected length >=",
+            "the length is less than that of the ending",
+        ),
+    ];
+    let found = replacements
+        .iter()
+        .find(|(start, _)| message.starts_with(start));
+    found.map_or(message, |(_, replacement)| replacement)
+}

@@ -1,4 +1,4 @@
-//! The state that every task of this member may read: the applied store, and this member's part in Raft.
+//! The state that every task of this member may read: the applied store and the Raft status.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ use crate::wal::{Configuration, SnapshotMeta};
 
 /// This member's applied state. The driver writes it once per batch of entries; all others read it.
 pub struct AppliedState {
-    /// The tree.
+    /// The replicated store.
     pub store: Store,
     /// The index of the last applied entry.
     pub raft_index: u64,
-    /// The voters and the learners, as of that entry.
+    /// The voters and learners as of the last applied entry.
     pub configuration: Configuration,
-    /// This member's part in Raft.
+    /// This member's term, role and health.
     pub raft_status: RaftStatus,
     /// The metrics of this member.
     pub metrics: Arc<Metrics>,
@@ -26,24 +26,24 @@ pub struct AppliedState {
     pub origin: Instant,
 }
 
-/// A member's part in Raft.
+/// A member's term, role, leader and health.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RaftStatus {
-    /// Its term.
+    /// The current Raft term.
     pub term: u64,
-    /// Its role.
+    /// The member's role in the current term.
     pub role: Role,
-    /// The leader of that term, if known.
+    /// The leader of the current term, if known.
     pub leader: Option<MemberId>,
-    /// When `leader` changed last.
+    /// The time at which `leader` last changed.
     pub led_since: Duration,
     /// The cluster's clock as this member reads it.
     pub clock: Clock,
-    /// Whether its store was found to differ from another member's at the same index.
+    /// Whether this member's store was found to differ from another member's at the same index.
     pub diverged: bool,
-    /// Whether most members have another store at the same index: then this one is damaged, and the member is replaced.
+    /// Whether a majority agrees on a different store at the same index. This member is then damaged, and gets replaced.
     pub outvoted: bool,
-    /// Whether its disk can be written.
+    /// The health of this member's disk.
     pub disk: DiskStatus,
 }
 
@@ -54,12 +54,12 @@ pub enum DiskStatus {
     Working,
     /// A write has not completed for longer than an election timeout.
     Stalled,
-    /// It has no space for new keys and values.
+    /// The disk has no space for new keys and values.
     Full,
 }
 
 impl DiskStatus {
-    /// Describes its problem; none if it works.
+    /// Describes the disk's problem, or returns `None` if the disk works.
     pub fn problem(self) -> Option<&'static str> {
         match self {
             Self::Working => None,
@@ -72,17 +72,17 @@ impl DiskStatus {
 /// A member's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It leads.
+    /// The member is the elected leader.
     Leader,
-    /// It follows a leader, as voter or learner.
+    /// The member follows a leader, as voter or learner.
     Follower,
-    /// It asks for votes.
+    /// The member is requesting votes or pre-votes.
     Candidate,
 }
 
 impl AppliedState {
-    /// Creates the applied state of a member that starts in `term` with `store`, as of `snapshot`; its monotonic
-    /// time, counted from `origin`, is `now`.
+    /// Creates the state of a member that starts as a follower in `term`, with the `store` decoded from `snapshot`. `now` is
+    /// the monotonic time since `origin`.
     pub fn new(
         store: Store,
         snapshot: &SnapshotMeta,
@@ -100,6 +100,7 @@ impl AppliedState {
             outvoted: false,
             disk: DiskStatus::Working,
         };
+
         Self {
             store,
             raft_index: snapshot.index,

@@ -1,5 +1,5 @@
-//! The author of the commands that a task proposes. A handler sets it once, and the [`Handle`](super::Handle) adds it to each
-//! command, so that no administration can leave it out.
+//! The author of the commands that a task proposes. A handler sets it once, and the [`Handle`](super::Handle) attaches it to
+//! each command, so that no administrative command can omit it.
 
 use super::wall_clock;
 use crate::access::Author;

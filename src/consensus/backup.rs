@@ -8,7 +8,7 @@ use crate::store::{Store, image};
 use crate::wal::snapshot::digest::{append_digest, length_with_digest};
 use crate::wal::{SnapshotMeta, encode_snapshot};
 
-/// The store at one index. It shares its structure with the member's, so it costs little until that changes.
+/// A copy-on-write clone of the store at one index. It takes little memory until the live store changes.
 pub struct Backup {
     position: Position,
     meta: SnapshotMeta,
@@ -29,17 +29,18 @@ impl Backup {
         }
     }
 
-    /// Returns its indices.
+    /// Returns the store index, log index and term at which the backup was taken.
     pub fn position(&self) -> Position {
         self.position
     }
 
-    /// Returns the pieces of the file. Encoding takes CPU time: use a thread that serves nobody else.
+    /// Encodes the snapshot file in chunks. This is CPU-intensive, so call it on a thread that serves no requests.
     pub fn pieces(&self) -> impl Iterator<Item = Bytes> {
         encode_snapshot(&self.meta, image::encode(&self.store))
     }
 
-    /// Returns the length and the pieces of the file with the trailer of the v3 API. It encodes the store twice.
+    /// Returns the total length and the chunks of the snapshot file, with the v3 API's digest appended. Encodes the store
+    /// twice.
     pub(crate) fn pieces_with_digest(&self) -> (usize, impl Iterator<Item = Bytes>) {
         let length = self.pieces().map(|piece| piece.len()).sum();
         (length_with_digest(length), append_digest(self.pieces()))

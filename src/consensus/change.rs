@@ -21,19 +21,19 @@ pub(crate) enum ClusterChange {
     /// Admit a member as a learner, which becomes a voter once it has caught up. For a known member, record
     /// its name and addresses. A dead member with the same name is removed by the same entry.
     Join(JoinRequest),
-    /// The same for a host at an address of the permit with this id.
+    /// Admit a host like [`Self::Join`], if its address matches the join permit with this id.
     JoinByPermit(JoinRequest, MemberId),
     /// Only decide whether the member may join: nothing is changed.
     MayJoin(JoinRequest),
-    /// Make a learner that has caught up a voter, unless it was added as a learner; end its permit in any case.
+    /// Promote a learner that has caught up, unless an operator added it as a learner. Its join permit ends either way.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
-    /// Only decide whether the member may stop, to be replaced: the others must keep the quorum without it.
+    /// Check, without changing anything, that the quorum survives if this member stops in order to be replaced.
     MayStop(MemberId),
     /// Set the cluster's settings.
     Configure(Settings),
-    /// Carry out an operator's request of the v3 API.
+    /// Carry out a membership change that an operator requested through the v3 API.
     Requested(MemberChange),
     /// Mark the cluster as formed from etcd 3's options, if it has one member. The cluster version must be 4 or above.
     MarkAsEtcd3,
@@ -42,7 +42,7 @@ pub(crate) enum ClusterChange {
 }
 
 impl ClusterChange {
-    /// Returns its author if it has one, and the change without it.
+    /// Splits the change into its author, if any, and the inner change.
     pub(super) fn split_author(&self) -> (Option<&Author>, &Self) {
         if let Self::Authored(author, change) = self {
             return (Some(author), change);
@@ -62,11 +62,11 @@ pub(super) enum Step {
 /// The leader's next step for a change.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
-    /// Nothing: the membership is already as the change wants it.
+    /// Do nothing, because the change needs no log entry.
     Nothing,
     /// Propose this entry: a command for the store, and the steps of the change of Raft's configuration.
     Propose(Command, Vec<Step>),
-    /// The same with a change of the permits.
+    /// Propose a change of the join permits, with the steps that change Raft's configuration.
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
@@ -81,11 +81,11 @@ pub(super) fn read_settings(store: &Store) -> Settings {
         .map_or_else(Settings::default, |text| Settings::parse(&text))
 }
 
-/// Plans a change of `cluster`, as its store, Raft's configuration and the members' liveness are now.
+/// Decides how to carry out `change`, given the current store, Raft configuration and liveness of the members.
 ///
 /// # Errors
 ///
-/// - For [`ClusterChange::Join`] and [`ClusterChange::MayJoin`]: those of [`admit`].
+/// - For [`ClusterChange::Join`] and [`ClusterChange::MayJoin`]: the errors of [`admit`].
 /// - For [`ClusterChange::Remove`] and [`ClusterChange::MayStop`]: [`Refusal::UnknownMember`], or [`Refusal::CannotRemove`] where the
 ///   quorum would be lost.
 pub(super) fn plan(
@@ -149,11 +149,11 @@ pub(super) fn plan(
     }
 }
 
-/// Counts the initial voters that have not joined as voters.
+/// Returns a copy of `liveness` whose voters include the initial voters that have not joined yet.
 fn with_missing_voters(liveness: &Liveness, store: &Store) -> Liveness {
-    let mut all = liveness.clone();
-    all.voters.extend(store.missing_voters());
-    all
+    let mut extended = liveness.clone();
+    extended.voters.extend(store.missing_voters());
+    extended
 }
 
 fn decide_admission(
@@ -162,19 +162,21 @@ fn decide_admission(
     store: &Store,
     liveness: &Liveness,
 ) -> Result<Admission, Refusal> {
-    // A member that has such a name already must still be able to move, and to be replaced.
+    // Reject the name of an enrolled host, unless a member already has it: that member must remain movable and replaceable.
     let name = &request.member.name;
     if store.hosts().get(name).is_some() && !store.has_member_named(name) {
         return Err(Refusal::conflict(format!(
             "the name {name} belongs to an enrolled host: choose another with -name, or if that host is gone, run etcdctl host forget {name}"
         )));
     }
+
     let members: Vec<Member> = store.members().cloned().collect();
     let removed_ids: BTreeSet<MemberId> = store.removed_ids().collect();
     let mut settings = read_settings(store);
     if store.is_etcd3() {
         settings = settings.with_active_size(u64::MAX);
     }
+
     let state = ClusterState {
         cluster,
         members: &members,
@@ -200,11 +202,12 @@ fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) ->
 fn plan_join(member: &Member, admission: Admission, configuration: &Configuration) -> Plan {
     let joins = Step::AddLearner(member.id.get());
     let record = || Command::PutMember(member.clone());
+
     match admission {
         Admission::New => Plan::Propose(record(), vec![joins]),
         Admission::Known { changed: true } => Plan::Propose(record(), Vec::new()),
         Admission::Known { changed: false } => Plan::Nothing,
-        // One entry: a crash never leaves the cluster without both.
+        // Remove and add in one entry, so that a crash cannot leave the cluster with neither member.
         Admission::Replaces(old) => {
             let mut steps = removal(old, configuration);
             steps.push(joins);
@@ -225,11 +228,13 @@ fn plan_addition(
     if store.is_removed(permit.id) || members.iter().any(|member| member.id == permit.id) {
         return Ok(Plan::Nothing);
     }
+
     let voters = check_addition(permit, learners_max, &members, liveness)?;
     if store.missing_voters().next().is_some() {
-        // It has joined, and has not caught up.
+        // Refuse until every initial voter has caught up and votes.
         return Err(ChangeError::Unhealthy.into());
     }
+
     let size = read_settings(store).active_size();
     if !store.is_etcd3() && members.len() as u64 >= size {
         return Err(Refusal::conflict(format!(
@@ -237,6 +242,7 @@ fn plan_addition(
             members.len() + 1
         )));
     }
+
     Ok(if voters.into_iter().all(|id| liveness.is_confirmed(id)) {
         Plan::ChangePermits(PermitChange::Put(permit.clone()), Vec::new())
     } else {
@@ -244,26 +250,29 @@ fn plan_addition(
     })
 }
 
-/// Plans a change of peer URLs. A member that has joined has one.
+/// Plans a change of the peer URLs of a member or a join permit. A member that has joined can have only one URL.
 fn plan_update(id: MemberId, urls: &[String], store: &Store) -> Result<Plan, Refusal> {
     let members = store.listed_members();
     find_listed(id, &members)?;
     check_peer_urls(id, urls, &members)?;
+
     let refuse = |message| Err(Refusal::conflict(message));
     if urls.len() > 1 && store.member(id).is_some() {
         return refuse("a member that has joined has one peer URL: name only that one");
     }
+
     let is_https = |url: &str| peer_address(url).is_ok_and(|address| address.tls);
-    let is_dialled = |url: &String| {
+    let has_cluster_scheme = |url: &String| {
         let mut joined = store.members();
         joined.any(|member| is_https(&member.peer_url) == is_https(url))
     };
-    if store.members().any(|other| other.id != id) && !urls.iter().all(is_dialled) {
+    if store.members().any(|other| other.id != id) && !urls.iter().all(has_cluster_scheme) {
         return refuse(
             "members cannot mix http and https at their peer ports. To change the scheme, stop all members, change it in \
              listen-peer-urls, initial-advertise-peer-urls and initial-cluster, and start them all; member update is not needed",
         );
     }
+
     Ok(match (store.member(id), store.permit(id), urls.first()) {
         (Some(member), _, Some(first)) if !urls.contains(&member.peer_url) => {
             let peer_url = first.clone();
@@ -302,11 +311,11 @@ fn find_listed(id: MemberId, members: &[ListedMember]) -> Result<&ListedMember, 
 
 /// Returns the step that removes a member from Raft's configuration, if it is there.
 fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
-    let is_configured = configuration.contains(id.get());
-    is_configured
-        .then_some(Step::Remove(id.get()))
-        .into_iter()
-        .collect()
+    if configuration.contains(id.get()) {
+        vec![Step::Remove(id.get())]
+    } else {
+        Vec::new()
+    }
 }
 
 /// Returns the name of a member; empty if only Raft's configuration or a permit has it.

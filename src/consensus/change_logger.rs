@@ -1,4 +1,5 @@
-//! The leader's log lines for the records of the audit log. They have a thread, since a slow journal must not delay heartbeats.
+//! Logging of audit records at the leader. A dedicated thread writes the lines, so that a slow journal cannot delay
+//! heartbeats.
 
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
@@ -7,13 +8,13 @@ use tracing::{info, warn};
 
 use crate::store::LoggedChange;
 
-/// The number of lines that may wait; later ones are dropped, and the next line says so.
+/// Maximum number of queued lines. Further lines are dropped, and their count is logged later.
 const QUEUED_MAX: usize = 8192;
 
 /// The pause after the queue was emptied, which spares the driver a wakeup for each write.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The queue of that thread, which starts with the first line.
+/// The sending side of the logging thread, which is started when the first change is logged.
 #[derive(Default)]
 pub(super) struct ChangeLogger {
     queue: Option<SyncSender<(Box<LoggedChange>, usize)>>,
@@ -30,6 +31,7 @@ impl ChangeLogger {
             }
             sender
         });
+
         let sent = queue.try_send((Box::new(change), self.dropped));
         self.dropped = if sent.is_ok() { 0 } else { self.dropped + 1 };
     }
@@ -41,6 +43,7 @@ fn write_lines(queue: &Receiver<(Box<LoggedChange>, usize)>) {
             if dropped > 0 {
                 warn!(dropped, "changes not logged, because the log is too slow");
             }
+
             let [claim, comment] = [&change.author.claim, &change.message]
                 .map(|text| (!text.is_empty()).then_some(text.as_str()));
             info!(
@@ -53,6 +56,7 @@ fn write_lines(queue: &Receiver<(Box<LoggedChange>, usize)>) {
                 "change recorded"
             );
         }
+
         std::thread::sleep(PAUSE);
     }
 }

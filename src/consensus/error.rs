@@ -1,10 +1,10 @@
-//! Reasons why a member's part in the cluster does not start, or ended.
+//! The errors of starting and running the driver.
 
 use std::io;
 
 use crate::wal::StorageError;
 
-/// The reason why the consensus part does not start.
+/// The reason why the driver could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The raft crate refused the settings or the recovered state.

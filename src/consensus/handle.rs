@@ -41,7 +41,7 @@ pub(super) struct Shared {
     pub(super) watches: Arc<WatchIndex>,
     /// The revision of the records of rollouts and drains, which the driver publishes.
     pub(super) records_revision: watch::Sender<u64>,
-    /// Has a receiver for each [`StopDelay`].
+    /// The channel that counts the live [`StopDelay`] guards, each of which is a receiver.
     stop_delays: watch::Sender<()>,
 }
 
@@ -88,8 +88,8 @@ impl Handle {
 
     /// Submits an encoded v3 command, even if the future is never polled, and returns its result as [`Handle::write_v2`] does.
     ///
-    /// With `overdue`, a command that may still be applied at its timeout reports that there. It stays pending until this
-    /// member has applied it, so that its caller can undo it.
+    /// If `overdue` is given, a command that times out but may still be applied reports the timeout on that channel. It stays
+    /// pending until this member has applied it, so that the caller can undo it.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,
@@ -111,10 +111,12 @@ impl Handle {
     ) -> Result<(), Refused> {
         let permit = self.write_permits.clone().try_acquire_owned();
         let permit = permit.map_err(|_| Refused::Busy)?;
+
         let command = match self.find_recordable_author() {
             Some(author) => codec::encode_authored(&author, &command),
             None => command,
         };
+
         let write = Write {
             command,
             responder,
@@ -125,23 +127,23 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns the author of this task's request, if it has one and the cluster version has authors.
+    /// Returns the author of this task's request, if it has one and the cluster version has an audit log.
     #[inline]
     pub(crate) fn find_recordable_author(&self) -> Option<Author> {
         find_author().filter(|_| self.applied().store.check_audit_log().is_ok())
     }
 
-    /// Returns a guard for which a member that stops waits briefly.
+    /// Returns a guard that briefly delays this member's shutdown while it is held.
     pub(crate) fn delay_stop(&self) -> StopDelay {
         self.shared.stop_delays.subscribe()
     }
 
-    /// Waits until all those guards are dropped.
+    /// Waits until all guards from [`Handle::delay_stop`] are dropped.
     pub(crate) async fn wait_for_stop_delays(&self) {
         self.shared.stop_delays.closed().await;
     }
 
-    /// Asks once for a leadership transfer to `member`: any voter if this member leads, otherwise this member itself.
+    /// Requests a leadership transfer to `member`, without retrying. A leader may name any voter, a follower only itself.
     pub(crate) fn request_leader(&self, member: MemberId) {
         submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
@@ -162,7 +164,7 @@ impl Handle {
         &self.shared.watches
     }
 
-    /// Returns a receiver that is notified after a change of the records is applied.
+    /// Returns a receiver that is notified after a change of the rollout and drain records is applied.
     pub(crate) fn watch_records(&self) -> watch::Receiver<u64> {
         self.shared.records_revision.subscribe()
     }
@@ -194,10 +196,11 @@ impl Handle {
         since: Option<u64>,
     ) -> Result<StartedWatch, Refused> {
         if let Some(found) = since.and_then(|since| self.search_history(&interest, stream, since)) {
-            // A client that asks for old events again and again must not delay the others.
+            // Yield, so that a client that keeps requesting old events cannot starve the others.
             tokio::task::yield_now().await;
             return Ok(found);
         }
+
         let (response, receiver) = oneshot::channel();
         let request = DriverRequest::Watch {
             interest,
@@ -209,7 +212,8 @@ impl Handle {
         receiver.await.map_err(|_| Refused::Stopping)
     }
 
-    /// Returns the next events for a watch that starts far behind; none for another one. The driver only searches what is new.
+    /// Searches the history on the caller's thread if `since` is far behind, to spare the driver a long scan. Returns `None`
+    /// if the driver should start the watch.
     fn search_history(
         &self,
         interest: &Interest,
@@ -223,6 +227,7 @@ impl Handle {
             }
             (applied.store.clone(), applied.position())
         };
+
         Some(search_history(&store, position, interest, stream, since))
     }
 
@@ -241,6 +246,7 @@ impl Handle {
             Some(author) => ClusterChange::Authored(author, Box::new(change)),
             None => change,
         };
+
         let (response, receiver) = oneshot::channel();
         submit(&self.inputs, DriverRequest::Change { change, response });
         receiver.await.unwrap_or(Err(Refusal::LeadershipLost))
@@ -253,7 +259,7 @@ impl Handle {
     /// [`Refused::Stopping`]: the driver has stopped.
     pub async fn driver_health(&self) -> Result<DriverHealth, Refused> {
         let (response, receiver) = oneshot::channel();
-        // After the driver has stopped, the request is dropped.
+        // Ignore the error: if the driver has stopped, the receiver fails below.
         let _ = self.inputs.send(DriverInput::Health(response));
         receiver.await.map_err(|_| Refused::Stopping)
     }

@@ -21,9 +21,9 @@ pub use crate::compat::driver::{Input, Inputs, Request};
 
 /// The sending side of the driver's queue.
 ///
-/// The queue itself is unbounded; each kind of input is bounded where it is made: writes and messages hold a permit, a
-/// connection waits for the response to its barrier or watch, a leadership transfer is repeated at an interval until its
-/// timeout, and reports follow work that the driver ordered.
+/// The queue is unbounded, but each source is bounded. Writes and messages hold a permit, and a connection waits for the
+/// response to its barrier or watch. Leadership transfers are retried at an interval until they time out, and reports only
+/// follow work that the driver started.
 pub(crate) type InputSender = mpsc::UnboundedSender<DriverInput>;
 
 /// One input of the driver.
@@ -37,9 +37,9 @@ pub(crate) enum DriverInput {
     Snapshot(Message, Box<Store>),
     /// All WAL writes up to this number are on disk.
     Persisted(u64),
-    /// Whether the kernel shows that requests to this member's disk are not completed.
+    /// Whether the kernel reports stuck I/O on this member's disk.
     DiskStuck(bool),
-    /// Number of bytes of entries that can still be written to the log because the disk is full; none if it is not.
+    /// The bytes still available for entries on a full disk; `None` if the disk is not full.
     LogSpace(Option<u64>),
     /// A WAL write or sync failed, or a snapshot that was just written cannot be read. The member must not acknowledge
     /// anything from now on.
@@ -47,19 +47,20 @@ pub(crate) enum DriverInput {
     /// The snapshot with this metadata is durable and has this size in bytes; without a size, writing it
     /// failed.
     SnapshotWritten(SnapshotMeta, Option<u64>),
-    /// A message to this member could not be delivered.
+    /// A message to the given peer could not be delivered.
     Unreachable(MemberId),
-    /// A snapshot sent to this member is durable there (true), or the transfer failed (false).
+    /// A snapshot sent to the given peer is durable there (true), or the transfer failed (false).
     SnapshotSent(MemberId, bool),
     /// The file of this member's snapshot at this index is damaged.
     SnapshotDamaged(u64),
-    /// This member reported its peer URL.
+    /// The given peer announced its URL when it connected.
     AddressChanged(MemberId, String),
     /// A health check. The sender waits for the response, so few are under way at a time.
     Health(oneshot::Sender<DriverHealth>),
-    /// A peer has it on disk that this member was removed from the cluster. It proved that it is that peer.
+    /// The given authenticated peer reports that it has durably recorded this member's removal.
     Removed(MemberId),
-    /// This peer reports that the cluster is served by another process with this member's key; with a description of both.
+    /// The given peer reports that another process with this member's key serves the cluster. The text describes both
+    /// processes.
     IsCopy(MemberId, String),
     /// Transfer leadership to another member, if this member leads and another can take over.
     TransferLeadership,
@@ -84,11 +85,11 @@ pub(crate) enum DriverRequest {
         /// Receives the started watch.
         response: oneshot::Sender<StartedWatch>,
     },
-    /// Continue work on live watches.
+    /// Remove a watch, or continue the delivery of an event.
     WatchTask(WatchTask),
     /// Replace the applied entries of the log by a snapshot, and respond whether it could be written.
     Snapshot(oneshot::Sender<bool>),
-    /// Transfer leadership to this member: any voter if this member leads, otherwise only this member itself.
+    /// Transfer leadership to the given member. A leader may name any voter, a follower only itself.
     TransferLeadership(MemberId),
     /// Change the membership. Only the leader accepts it.
     Change {
@@ -104,10 +105,11 @@ pub(crate) struct Write {
     pub(super) command: Bytes,
     /// Receives the result once the command is applied here.
     pub(super) responder: Responder,
-    /// Held until the write has its response, which bounds the queue.
+    /// The permit that bounds the pending writes. It is held until the write has its response.
     #[expect(dead_code, reason = "it is only held")]
     pub(super) permit: OwnedSemaphorePermit,
-    /// With it, a write that may be applied outlasts its timeout, which is reported here, and still gets its result.
+    /// The channel for reporting a timeout. If set, a write that may still be applied stays pending, and gets its result
+    /// later.
     pub(super) overdue: Option<mpsc::Sender<Refused>>,
 }
 
@@ -123,15 +125,15 @@ impl Write {
     }
 }
 
-/// Work on live watches that waits behind the other inputs.
+/// Deferred work on live watches, queued behind the driver's other inputs.
 pub(crate) enum WatchTask {
     /// Remove a watch that was dropped.
     Remove(WatcherId),
-    /// Send an event to the next slice of its watchers.
+    /// Send an event to the next batch of the long polls that wait for it.
     Deliver(Delivery),
 }
 
-/// Queues a [`WatchTask`] for the core; drops it after the driver has stopped.
+/// A function that queues a [`WatchTask`] for the core, or drops it if the driver has stopped.
 pub(crate) type WatchTasks = Arc<dyn Fn(WatchTask) + Send + Sync + RefUnwindSafe>;
 
 /// The lag of the driver. Any response shows that the driver is running.
@@ -141,16 +143,16 @@ pub struct DriverHealth {
     pub unsynced: Duration,
 }
 
-/// Identifies a live watch.
+/// The identifier of a live watch.
 #[derive(Clone, Debug)]
 pub struct WatcherId {
-    /// Never reused during the life of the process.
+    /// The watch's serial number, which is never reused.
     pub(super) number: u64,
-    /// The key that it watches.
+    /// The watched key.
     pub(super) path: Path,
 }
 
-/// An event, and the long polls that end with it and do not have it yet.
+/// An event, and the long polls that have yet to receive it.
 pub struct Delivery {
     pub(super) event: Arc<Event>,
     pub(super) watchers: std::vec::IntoIter<mpsc::Sender<WatchNotice>>,
@@ -164,13 +166,13 @@ pub struct StartedWatch {
     /// bound, see [`WatchRest::MoreHistory`]), otherwise the first. An error if the history no longer
     /// reaches back that far.
     pub past: Result<Vec<Arc<Event>>, store::Error>,
-    /// The continuation of [`StartedWatch::past`].
+    /// The source of the events that follow [`StartedWatch::past`].
     pub rest: WatchRest,
 }
 
 /// The continuation of a watch after its past events.
 pub enum WatchRest {
-    /// Nothing: the watch was for one event and has it, or it failed.
+    /// No further events: a single-event watch has found its event, or the watch failed.
     Done,
     /// More events of the history: start another watch with this `since`.
     MoreHistory(u64),
@@ -189,9 +191,9 @@ pub(crate) enum WatchNotice {
 /// The live part of a watch. Dropping it ends the watch.
 pub struct LiveWatch {
     id: WatcherId,
-    /// Whether it continues after an event.
+    /// Whether the watch continues after its first event.
     stream: bool,
-    /// Whether the driver has ended it.
+    /// Whether the driver has already unregistered the watch.
     is_over: bool,
     events: mpsc::Receiver<WatchNotice>,
     tasks: WatchTasks,
@@ -199,7 +201,7 @@ pub struct LiveWatch {
 }
 
 impl LiveWatch {
-    /// Creates a live watch that receives `events`, none of which is below index `resume_at`; only one without `stream`.
+    /// Creates a live watch that receives `events` from index `resume_at` on. Without `stream`, it ends after one event.
     pub(super) fn new(
         (id, stream): (WatcherId, bool),
         events: mpsc::Receiver<WatchNotice>,

@@ -40,9 +40,9 @@ pub enum Body {
 /// A command that is forwarded to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// Its id. The store applies a command once, however often it is sent.
+    /// The command's id, by which the store applies it only once, however often it is sent.
     pub id: CommandId,
-    /// The encoded command, without the stamp it gets in the log.
+    /// The encoded command, without the timestamp that the leader adds.
     pub command: Bytes,
 }
 
@@ -61,7 +61,7 @@ pub enum RaftKind {
     VoteResponse,
     /// From the leader: a snapshot. Its bytes are sent on a separate stream.
     Snapshot,
-    /// From the leader: it is alive.
+    /// The leader's periodic proof that it is alive.
     Heartbeat,
     /// The response to [`RaftKind::Heartbeat`].
     HeartbeatResponse,
@@ -82,7 +82,7 @@ pub enum RaftKind {
 /// A message of the Raft protocol. A field that a kind does not use is zero, false or empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMessage {
-    /// The kind.
+    /// The message type, which determines the fields in use.
     pub kind: RaftKind,
     /// The sender's term.
     pub term: u64,
@@ -102,7 +102,7 @@ pub struct RaftMessage {
     pub reject_hint: u64,
     /// The index from which the sender needs a snapshot.
     pub request_snapshot: u64,
-    /// Identifies the request that a response belongs to.
+    /// Opaque bytes that match a response to its request.
     pub context: Bytes,
     /// For [`RaftKind::Snapshot`]: index, term and configuration.
     pub snapshot: Option<SnapshotMeta>,
@@ -130,18 +130,18 @@ impl RaftMessage {
         }
     }
 
-    /// Returns a query of a member in `term`, whose response has the same `context`.
+    /// Creates a read-index query in `term`. The response echoes `context`.
     pub(super) fn read_index(term: u64, context: Bytes) -> Self {
         Self::with_context(RaftKind::ReadIndex, (term, 0), context)
     }
 
-    /// Returns the response of the leader of `term` to a query with this `context`: the entry `index` is committed.
+    /// Creates the leader's response to the read-index query with this `context`. `index` is the commit index.
     pub(super) fn read_index_response(term: u64, index: u64, context: Bytes) -> Self {
         Self::with_context(RaftKind::ReadIndexResponse, (term, index), context)
     }
 
     fn with_context(kind: RaftKind, (term, index): (u64, u64), context: Bytes) -> Self {
-        // The raft crate expects the context in an entry.
+        // Wrap the context in an entry, where the raft crate expects it.
         let context = Entry {
             index: 0,
             term: 0,

@@ -1,4 +1,4 @@
-//! Metrics of the driver and the WAL thread. All may read them without a lock.
+//! Metrics of the driver and the WAL thread. Any thread may read them without a lock.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
@@ -8,10 +8,10 @@ use super::operation_counts::OperationCounts;
 use crate::metrics::{Histogram, Longest, Number};
 use crate::wal::{Presence, Vanished};
 
-/// An apply that takes longer is counted and logged as slow.
+/// The duration from which applying a batch is counted and logged as slow.
 pub(super) const SLOW_APPLY: Duration = Duration::from_millis(50);
 
-/// A write to the log that takes longer is logged as slow.
+/// The duration from which a WAL write is logged as slow.
 pub(super) const SLOW_WRITE: Duration = Duration::from_millis(100);
 
 /// The shortest time between two log lines of one kind.
@@ -39,7 +39,7 @@ pub struct Metrics {
     pub slow_applies: Number,
     /// Duration of a write to the log, its sync included.
     pub log_writes: Histogram,
-    /// The longest recent one.
+    /// The duration of the slowest recent write to the log.
     pub longest_log_write: Longest,
     /// Bytes of entries written to the log.
     pub log_written_bytes: Number,
@@ -47,25 +47,26 @@ pub struct Metrics {
     pub log_bytes: Number,
     /// Time to encode and write a snapshot.
     pub snapshots: Histogram,
-    /// The size of the last one.
+    /// The size of the last written snapshot, in bytes.
     pub snapshot_bytes: Number,
     /// Snapshots that could not be written.
     pub failed_snapshots: Number,
     pub(crate) operations: OperationCounts,
-    /// Reads that timed out with a leader, and without one.
+    /// Reads that timed out although there was a leader.
     pub(crate) slow_reads: Number,
+    /// Reads that timed out while there was no leader.
     pub(crate) leaderless_reads: Number,
     /// Heartbeats that were more than one interval late.
     pub(crate) late_heartbeats: Number,
-    /// The time of the last tick, if this member led then, in nanoseconds plus one.
+    /// The time of the last tick if it sent heartbeats, encoded by [`encode_time`].
     led_at: Number,
     /// When the oldest write that is not on disk was queued, in nanoseconds plus one; 0 if all are on disk.
     unsynced_since: Number,
-    /// Since when the leader hears from no majority of the voters and the missing ones, in the same form.
+    /// The time at which the leader lost the quorum that includes initial voters yet to join, encoded by [`encode_time`].
     quorum_lost_since: Number,
-    /// The location of the log, once it is written.
+    /// The check that the log is still at its path; set when the WAL thread starts.
     log: OnceLock<Arc<Presence>>,
-    /// Held during a lookup, so that a file system that hangs blocks only one thread.
+    /// The lock that serializes checks of the data directory, so that a hung file system blocks only one thread.
     lookup: AssertUnwindSafe<Arc<tokio::sync::Mutex<()>>>,
 }
 
@@ -75,11 +76,11 @@ impl Metrics {
         self.log.get_or_init(|| presence);
     }
 
-    /// Checks that the data directory is at its path. It blocks while the file system does.
+    /// Checks that the data directory is still at its path. Blocks if the file system hangs.
     ///
     /// # Errors
     ///
-    /// [`Vanished`]: it is not.
+    /// [`Vanished`]: the directory is no longer there.
     pub(crate) fn check_log(&self) -> Result<(), Vanished> {
         self.log.get().map_or(Ok(()), |log| log.check_directory())
     }
@@ -94,7 +95,8 @@ impl Metrics {
         tokio::time::timeout(LOOKUP_TIMEOUT, checking).await.ok()?
     }
 
-    /// Records a tick, at which a leader sends a heartbeat to each of its `followers`. Other members have none.
+    /// Records a tick, and counts a late heartbeat per follower if the tick is overdue. `followers` is 0 unless this member
+    /// leads.
     pub(super) fn record_tick(&self, followers: usize, interval: Duration, now: Duration) {
         let last = self.led_at.get().checked_sub(1).map(Duration::from_nanos);
         if last.is_some_and(|last| now > last + 2 * interval) {
@@ -103,7 +105,7 @@ impl Metrics {
         self.led_at.set(encode_time((followers > 0).then_some(now)));
     }
 
-    /// Records since when a write to the log waits to be on disk.
+    /// Records when the oldest unsynced WAL write was queued; `None` if all writes are synced.
     pub(super) fn set_unsynced_since(&self, since: Option<Duration>) {
         self.unsynced_since.set(encode_time(since));
     }
@@ -114,7 +116,7 @@ impl Metrics {
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns since when it lacks that quorum; none if it does not.
+    /// Returns since when the leader has lacked a quorum because initial voters have not joined, if it lacks one.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)
@@ -130,14 +132,14 @@ impl Metrics {
     }
 }
 
-/// Returns a time in nanoseconds plus one, and 0 for none.
+/// Encodes an optional time for an atomic integer: nanoseconds plus one, or 0 for `None`.
 fn encode_time(time: Option<Duration>) -> u64 {
     time.map_or(0, |time| {
         u64::try_from(time.as_nanos()).unwrap_or(u64::MAX - 1) + 1
     })
 }
 
-/// Allows one log line in each second, and counts those in between.
+/// A rate limiter that allows one log line per second, and counts the suppressed lines.
 #[derive(Default)]
 pub(super) struct LineLimit {
     last: Option<Duration>,
@@ -145,8 +147,7 @@ pub(super) struct LineLimit {
 }
 
 impl LineLimit {
-    /// Asks for a line at the time `now`. If it is allowed, returns the number of lines that were suppressed since the
-    /// last one.
+    /// Returns `None` if a line must be suppressed at `now`, and otherwise the number of lines suppressed since the last one.
     pub(super) fn allow(&mut self, now: Duration) -> Option<u64> {
         if self
             .last
@@ -155,6 +156,7 @@ impl LineLimit {
             self.suppressed += 1;
             return None;
         }
+
         self.last = Some(now);
         Some(std::mem::take(&mut self.suppressed))
     }

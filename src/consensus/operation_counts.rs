@@ -26,7 +26,7 @@ pub(super) struct ApplyTimer {
 }
 
 impl ApplyTimer {
-    /// Returns the time, if the operation is to be measured.
+    /// Returns the start time, or `None` if this put reuses the last measurement.
     pub(super) fn start(&mut self, operation: &Operation) -> Option<Instant> {
         if self.puts_to_skip > 0 && matches!(operation, Operation::Kv(Op::Put(_))) {
             self.puts_to_skip -= 1;
@@ -40,6 +40,7 @@ impl ApplyTimer {
         let Some(started) = started else {
             return self.last_put;
         };
+
         let took = started.elapsed();
         if matches!(operation, Operation::Kv(Op::Put(_))) {
             self.puts_to_skip = PUTS_PER_MEASUREMENT - 1;
@@ -49,16 +50,16 @@ impl ApplyTimer {
     }
 }
 
-/// The v3 operations of one member.
+/// The counts and durations of one member's v3 operations.
 #[derive(Debug, Default)]
 pub(crate) struct OperationCounts {
     ranges: Number,
     puts: Number,
     pub(super) deletes: Number,
     transactions: Number,
-    /// The failed and the successful ones, in the order of [`TIMED`].
+    /// The apply durations of each operation in [`TIMED`], for failure and for success.
     durations: [[Histogram; 2]; TIMED.len()],
-    /// The failed and the successful calls of Range.
+    /// The durations of failed and of successful Range calls.
     range_durations: [Histogram; 2],
 }
 
@@ -76,7 +77,7 @@ impl OperationCounts {
             OpResult::Put { .. } => self.puts.add(1),
             OpResult::Delete { .. } => self.deletes.add(1),
             OpResult::Txn { results, .. } => {
-                return results.iter().map(|one| self.count_each(one)).sum();
+                return results.iter().map(|nested| self.count_each(nested)).sum();
             }
         }
         1
@@ -98,6 +99,7 @@ impl OperationCounts {
             | Operation::Announce { .. }
             | Operation::Maintain => return,
         };
+
         durations[usize::from(is_success)].add(took);
     }
 
@@ -112,6 +114,7 @@ impl OperationCounts {
         sample.set("etcd_mvcc_put_total", self.puts.get());
         sample.set("etcd_mvcc_delete_total", self.deletes.get());
         sample.set("etcd_mvcc_txn_total", self.transactions.get());
+
         for (success, durations) in ["false", "true"].into_iter().zip(&self.range_durations) {
             sample.set_durations_for(
                 "etcd_server_range_duration_seconds",
@@ -119,6 +122,7 @@ impl OperationCounts {
                 durations.read(),
             );
         }
+
         for (name, [failed, succeeded]) in TIMED.into_iter().zip(&self.durations) {
             for (success, durations) in [("false", failed.read()), ("true", succeeded.read())] {
                 if durations.count() > 0 {

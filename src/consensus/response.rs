@@ -21,7 +21,7 @@ pub(crate) struct V2Written {
 pub struct V3Written {
     /// The store's result.
     pub result: Result<Reply, mvcc::Error>,
-    /// The revision right after it.
+    /// The revision right after the command.
     pub revision: Revision,
     /// This member's term.
     pub term: u64,
@@ -46,7 +46,7 @@ impl Responder {
 /// The receiver of a v2 write's result.
 pub(crate) enum V2Responder {
     Channel(oneshot::Sender<Result<V2Written, Refused>>),
-    /// For a caller that converts the result. It runs on the driver, so it must not block.
+    /// A callback for a caller that converts the result. It runs on the driver, so it must not block.
     Callback(Box<dyn FnOnce(Result<V2Written, Refused>) + Send + Sync>),
 }
 

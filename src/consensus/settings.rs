@@ -1,45 +1,44 @@
-//! The settings of a member's part in the cluster: timing, snapshots, and limits for the raft crate.
+//! The consensus settings of a member: timing, snapshots, and limits for the raft crate.
 
 use std::time::Duration;
 
 use crate::cluster::{ClusterId, MemberId};
 
-/// Number of ticks of the raft crate that make a heartbeat interval. Election timeouts are drawn in ticks: with few possible
-/// ones, members that lose their leader at the same moment often campaign together, and none wins.
+/// Ticks of the raft crate per heartbeat interval. Election timeouts are randomized in whole ticks, so fine ticks make split
+/// votes rare.
 pub(super) const HEARTBEAT_TICKS: u32 = 50;
 
 /// Number of bytes of entries that one message to a peer carries at most, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// Number of such messages in flight to a follower that is far behind; `core/pipeline.rs` allows the others more.
+/// Number of appends in flight to a follower that is far behind. `core/pipeline.rs` allows more for other followers.
 pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
 /// Number of bytes that may be proposed and uncommitted; beyond that, proposals wait.
 const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// Number of bytes of entries that are applied while the lock is held once, unless a single entry is larger.
+/// Maximum bytes of entries applied under one acquisition of the store's lock, unless a single entry is larger.
 const APPLY_BYTES_MAX: u64 = 1 << 20;
 
 /// Time after which a pending read or write is refused, before [scaling](scale_timeout).
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Adapts a timeout that waits for other members to slow links: each second of `base` lasts one election timeout, if that is
-/// longer.
+/// Scales a timeout for slow links: multiplies `base` by the election timeout in seconds, but never shortens it.
 pub(crate) fn scale_timeout(base: Duration, election_timeout: Duration) -> Duration {
     base.max(election_timeout.mul_f64(base.as_secs_f64()))
 }
 
-/// The settings of a member's part in the cluster.
+/// The consensus settings of one member.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Its cluster.
+    /// The id of the member's cluster.
     pub cluster: ClusterId,
     /// The id of this member.
     pub member: MemberId,
-    /// Number of times its data directory was opened; makes ids unique across restarts.
+    /// The number of times that the data directory was opened, which makes command ids unique across restarts.
     pub boot: u32,
-    /// The first number of this start's commands and reads: a random number below 2^39. An older copy of the data
-    /// directory counts the same starts again, and its commands must not have the ids of other ones.
+    /// A random offset below 2^39 for this run's command and read ids. It keeps ids unique even if an older copy of the data
+    /// directory repeats a `boot` number.
     pub first_number: u64,
     /// The time between two heartbeats of the leader, and between two calls of
     /// [`Core::tick`](super::core::Core::tick).
@@ -47,7 +46,7 @@ pub struct Settings {
     /// The number of ticks of the raft crate without a heartbeat after which a follower campaigns; drawn at random
     /// between this and its double.
     pub election_ticks: usize,
-    /// A fixed number of ticks instead, which makes a simulation reproducible.
+    /// A fixed election timeout in ticks that replaces the random one, to make simulations reproducible.
     pub election_ticks_fixed: Option<usize>,
     /// The number of entries after which a snapshot is taken, once the log since the last snapshot is as
     /// large as that snapshot; none to take no snapshots.
@@ -58,7 +57,7 @@ pub struct Settings {
     /// Interval at which the leader writes its reading of the clock while a deadline is pending. A restart of all
     /// members extends a time to live by this at most.
     pub clock_written_every: Duration,
-    /// Members compare their stores at each multiple of this index.
+    /// The interval, in log entries, at which members compare the hashes of their stores.
     pub hash_every: u64,
     /// The length of all keys and values at which the alarm NOSPACE stops writes, in bytes; none for no limit.
     pub store_bytes_max: Option<u64>,
@@ -87,7 +86,7 @@ impl Settings {
         }
     }
 
-    /// Sets the heartbeat interval to at least a millisecond, and the election timeout to more than that.
+    /// Sets the heartbeat interval (at least 1 ms) and the election timeout (at least two heartbeat intervals).
     pub fn with_timing(mut self, heartbeat: Duration, election: Duration) -> Self {
         self.heartbeat = heartbeat.max(Duration::from_millis(1));
         let ticks = election.as_nanos().div_ceil(self.raft_tick().as_nanos());
@@ -97,7 +96,7 @@ impl Settings {
         self
     }
 
-    /// Returns the number of the first command and of the first read of this start.
+    /// Returns the first sequence number for the commands and reads of this run.
     pub(super) fn first_id(&self) -> u64 {
         (u64::from(self.boot) << 40) + self.first_number
     }
@@ -123,6 +122,7 @@ impl Settings {
         let (min, max) = self
             .election_ticks_fixed
             .map_or((0, 0), |ticks| (ticks, ticks + 1));
+
         raft::Config {
             id: self.member.get(),
             applied,
@@ -136,13 +136,12 @@ impl Settings {
             max_committed_size_per_ready: APPLY_BYTES_MAX,
             check_quorum: true,
             pre_vote: true,
-            // Batching may append entries to a queued message that does not directly precede them: a
-            // follower then acknowledges entries that it did not receive. Proposals are sent together
-            // without it.
+            // Disable the crate's batching: it may add entries to a queued message that does not directly precede them, and a
+            // follower then acknowledges entries that it never received. The core batches proposals itself.
             batch_append: false,
-            // Not LeaseBased: after a pause a process would serve reads under an expired lease.
+            // Avoid `LeaseBased`, because a paused process would resume serving reads under an expired lease.
             read_only_option: raft::ReadOnlyOption::Safe,
-            // The core tells the followers, see `core/commit_notifier.rs`.
+            // Skip the broadcast, because `core/commit_notifier.rs` notifies followers with fewer messages.
             skip_bcast_commit: true,
             ..Default::default()
         }

@@ -1,7 +1,7 @@
 //! Conversions between this crate's types and those of the raft crate.
 //!
-//! Bytes of peers never reach that crate's own decoder: the data of a configuration change, which it would
-//! decode, stays empty here, and the change is sent in our own encoding.
+//! Bytes from peers never reach the raft crate's decoder. The `data` of a configuration change, which it would decode, is
+//! left empty, and the change travels in our own encoding.
 
 use raft::eraftpb;
 use raft::prelude::{ConfState, MessageType};
@@ -112,6 +112,7 @@ pub(crate) fn from_raft_message(mut message: eraftpb::Message) -> Option<RaftMes
     let snapshot = (kind == RaftKind::Snapshot)
         .then(|| from_raft_metadata(message.get_snapshot().get_metadata()));
     let entries = message.take_entries().iter().map(from_raft_entry).collect();
+
     Some(RaftMessage {
         kind,
         term: message.term,
@@ -145,6 +146,7 @@ pub(crate) fn to_raft_message(from: u64, to: u64, message: RaftMessage) -> eraft
         context: message.context,
         ..Default::default()
     };
+
     out.set_msg_type(to_raft_kind(message.kind));
     out.set_entries(
         message

@@ -1,5 +1,5 @@
-//! Checks a message of another member against what this member holds. The raft crate stops the process when a message
-//! is impossible; here it is dropped instead, and the reason is logged.
+//! Validation of peer messages against the local log. The raft crate panics on an impossible message, so such a message is
+//! dropped here first, and the reason is logged.
 
 use std::collections::BTreeSet;
 
@@ -8,24 +8,24 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::codec;
 use crate::wal::Configuration;
 
-/// Maximum distance of a term above this member's: with ten elections a second it takes 19 days. Terms never decrease, so
-/// one message with the highest term would end all elections.
+/// Maximum amount by which a message's term may exceed the local term: 19 days of ten elections a second. Terms never
+/// decrease, so without a limit one message with the highest term would prevent all further elections.
 const TERMS_MAX: u64 = 1 << 24;
 
 /// The term and log position of this member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalLogState {
     pub(crate) term: u64,
-    /// The index of its last entry.
+    /// The index of the last log entry.
     pub(crate) last_index: u64,
-    /// Term and index of its last committed entry.
+    /// The term and index of the last committed entry.
     pub(crate) committed: (u64, u64),
 }
 
 /// The reason why a message is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
-    /// Its term is more than [`TERMS_MAX`] above this member's.
+    /// The message's term is more than [`TERMS_MAX`] above this member's.
     #[error("its term is impossibly far above that of this member")]
     Term,
     /// The leader replaces an entry that is committed here.
@@ -50,14 +50,15 @@ pub(crate) enum InvalidMessage {
 ///
 /// # Errors
 ///
-/// [`InvalidMessage`]: the raft crate must not see it.
+/// [`InvalidMessage`]: the message must not be passed to the raft crate.
 pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(), InvalidMessage> {
-    // A member that joins has no term yet.
+    // Skip this check at term 0, because a joining member does not know the cluster's term yet.
     if log_state.term > 0 && message.term > log_state.term.saturating_add(TERMS_MAX) {
         return Err(InvalidMessage::Term);
     }
+
     match message.kind {
-        // In a message of an earlier term it does not count.
+        // Report a conflict only for a current leader, because Raft ignores appends of earlier terms.
         RaftKind::Append
             if message.term >= log_state.term && replaces_committed(message, log_state) =>
         {
@@ -93,7 +94,7 @@ pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(
     }
 }
 
-/// Returns whether entries, or the one before them, differ from the last one that is committed here.
+/// Returns whether an append has a different term at the index of the last locally committed entry.
 fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
     let (term, index) = log_state.committed;
     let sent = match index.checked_sub(message.index) {
@@ -104,6 +105,7 @@ fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
             .map(|entry| entry.term),
         None => None,
     };
+
     sent.is_some_and(|sent| sent != term)
 }
 
@@ -121,6 +123,7 @@ fn is_valid(configuration: &Configuration) -> bool {
         sets.map(|ids| ids.iter().copied().collect::<BTreeSet<u64>>());
     let counts = [&incoming, &learning, &outgoing, &next].map(BTreeSet::len);
     let is_in_transition = !outgoing.is_empty();
+
     !incoming.is_empty()
         && counts == sets.map(Vec::len)
         && sets.into_iter().flatten().all(|id| *id != 0)
@@ -130,11 +133,11 @@ fn is_valid(configuration: &Configuration) -> bool {
         && (is_in_transition || !auto_leave)
 }
 
-/// Checks the commands that `from` forwards: what is in the log can be decoded by all members.
+/// Validates the commands that `from` forwards, so that every member can decode what enters the log.
 ///
 /// # Errors
 ///
-/// [`InvalidMessage::Command`]: none of them is proposed.
+/// [`InvalidMessage::Command`]: a command is invalid, and the whole batch must be dropped.
 pub(crate) fn check_commands(
     from: MemberId,
     commands: Vec<Forwarded>,

@@ -20,7 +20,7 @@ const SPARE_ENTRIES_MAX: usize = 8192;
 
 /// The log in memory.
 pub(crate) struct RaftLog {
-    /// The index and term right before the first entry.
+    /// The index and term of the entry that precedes `entries`.
     before: (u64, u64),
     entries: VecDeque<Entry>,
     /// The latest snapshot that is durable here; sent to a follower that is too far behind.
@@ -36,8 +36,8 @@ pub(crate) struct RaftLog {
 }
 
 impl RaftLog {
-    /// Creates the recovered log: a snapshot, and the entries after it. Behind later snapshots it keeps up to
-    /// `trailing_entries`.
+    /// Creates the log from a recovered snapshot and the entries after it. Later compactions keep up to `trailing_entries`
+    /// entries before the snapshot.
     pub(crate) fn new(
         hard_state: HardState,
         snapshot: SnapshotMeta,
@@ -51,6 +51,7 @@ impl RaftLog {
         let entries: VecDeque<Entry> = entries.into_iter().map(convert::to_raft_entry).collect();
         let bytes = entries.iter().map(size).sum();
         let before = (snapshot.index, snapshot.term);
+
         Self {
             before,
             entries,
@@ -72,6 +73,7 @@ impl RaftLog {
             self.before.0 + 1,
             self.last()
         );
+
         while self.last() >= first.index {
             self.bytes -= self.entries.pop_back().as_ref().map_or(0, size);
         }
@@ -93,6 +95,7 @@ impl RaftLog {
     pub(crate) fn compact(&mut self, snapshot: SnapshotMeta) {
         let covered = snapshot.index;
         self.snapshot = snapshot;
+
         while let Some(front) = self.entries.front() {
             let behind = covered.saturating_sub(front.index);
             let excess = behind >= self.trailing_entries || self.bytes > TRAILING_BYTES_MAX;
@@ -105,20 +108,20 @@ impl RaftLog {
         }
     }
 
-    /// Drops the entries up to `index`: they are applied, and nobody needs them as far as this member knows. A member that needs
-    /// one nevertheless gets a new snapshot.
+    /// Drops the entries up to `index`, which must be applied. A follower that still needs one gets a new snapshot instead.
     pub(crate) fn forget(&mut self, index: u64) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index) {
             self.before = (entry.index, entry.term);
             self.bytes -= size(&entry);
         }
-        // After a burst of writes.
+
+        // Release the capacity that a burst of writes has left behind.
         if self.entries.capacity() > SPARE_ENTRIES_MAX.max(4 * self.entries.len()) {
             self.entries.shrink_to(2 * self.entries.len());
         }
     }
 
-    /// Returns the index up to which a follower that has applied `applied` forgets entries: all but the trailing ones.
+    /// Returns the index up to which a follower may drop applied entries, keeping a tail limited in count and size.
     pub(crate) fn before_trailing(&self, applied: u64) -> u64 {
         let mut bytes = self.bytes;
         let excess = self.entries.iter().take_while(|entry| {
@@ -127,6 +130,7 @@ impl RaftLog {
             is_excess
         });
         let by_size = excess.last().map_or(0, |entry| entry.index);
+
         by_size.max(applied.saturating_sub(self.trailing_entries))
     }
 
@@ -173,11 +177,12 @@ impl Storage for RaftLog {
         if high > self.last() + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
+
         let mut left = max_size.into().unwrap_or(u64::MAX);
         let mut out = Vec::new();
         for entry in self.entries.range(self.offset(low)..self.offset(high)) {
             let size = size(entry);
-            // At least one entry, whatever its size; otherwise an entry above the limit is never sent.
+            // Always return the first entry; otherwise an entry above the size limit would never be sent.
             if !out.is_empty() && size > left {
                 break;
             }
@@ -192,10 +197,11 @@ impl Storage for RaftLog {
         if index == before {
             return Ok(term);
         }
-        // The snapshot's own term is known even if its entry was dropped.
+        // Check the snapshot first, because it records its term even after its entry was dropped.
         if index == self.snapshot.index {
             return Ok(self.snapshot.term);
         }
+
         if index < before {
             return Err(Error::Store(StorageError::Compacted));
         }
@@ -214,12 +220,13 @@ impl Storage for RaftLog {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // A member refuses a snapshot whose configuration does not contain it.
+        // Request a new snapshot if this one is too old, or if the receiver would reject it for not listing it as a member.
         let is_old = self.snapshot.index < request_index.max(self.before.0);
         if is_old || !self.snapshot.configuration.contains(to) {
             self.newer_wanted.set(true);
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
+
         Ok(convert::to_raft_snapshot(&self.snapshot))
     }
 }

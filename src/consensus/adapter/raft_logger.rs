@@ -26,10 +26,12 @@ impl Drain for ToTracing {
         if !enabled {
             return Ok(());
         }
+
         let mut line = Line(record.msg().to_string());
-        // A value that cannot be formatted is left out.
+        // Ignore formatting errors: an incomplete line is better than none.
         let _ = slog::KV::serialize(&record.kv(), record, &mut line);
         let line = line.0;
+
         match record.level() {
             Level::Critical | Level::Error => error!("raft: {line}"),
             Level::Warning => warn!("raft: {line}"),

@@ -9,11 +9,10 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::consensus::response::Refused;
 use crate::store::{Alarm, AlarmChange, Command, codec};
 
-/// Time for which this member waits for a change of its alarms to be applied before it sends it again.
+/// Time to wait for a proposed alarm change to be applied before proposing it again.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
 
-/// The time between two leadership transfers because the disk is full. During an attempt that fails, deletes are not
-/// accepted either.
+/// Minimum interval between leadership transfers caused by a full disk. Each attempt blocks all writes, including deletes.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which this member's store must differ from others before the alarm CORRUPT is raised: the damaged one is
@@ -32,7 +31,7 @@ pub(super) struct OwnAlarms {
     transferred: Option<Duration>,
 }
 
-/// Changes of alarms, each with whether it is to be active, and when they were sent.
+/// A proposed batch of alarm changes, with its term and time. Each change is an alarm and whether to activate it.
 struct Sent {
     term: u64,
     at: Duration,
@@ -43,18 +42,19 @@ struct Sent {
 #[derive(Default)]
 struct Difference {
     since: Option<Duration>,
-    /// Whether there was one, and a later comparison found none.
+    /// Whether an earlier difference was cleared by a later comparison.
     is_over: bool,
 }
 
 impl Difference {
-    /// Records whether there is a difference now. Returns whether the alarm is to be active. A restarted member has not
-    /// compared anything yet, and keeps its alarm.
-    fn note(&mut self, is_there: bool, is_active: bool, now: Duration) -> bool {
-        if !is_there {
+    /// Records whether the store differs now, and returns whether the CORRUPT alarm should be active. A restarted member
+    /// keeps an active alarm, because it has not compared anything yet.
+    fn note(&mut self, differs: bool, is_active: bool, now: Duration) -> bool {
+        if !differs {
             self.is_over |= self.since.take().is_some();
             return is_active && !self.is_over;
         }
+
         self.is_over = false;
         let since = *self.since.get_or_insert(now);
         is_active || now.saturating_sub(since) >= DIFFERENCE_WAIT
@@ -66,19 +66,21 @@ impl Core {
     pub(super) fn maintain_alarms(&mut self, now: Duration) {
         let me = self.settings.member;
         let (bytes, active) = self.applier.with_store(|store| {
-            let own = store.alarms().filter(|(member, _)| *member == me);
-            let own: Vec<Alarm> = own.map(|(_, alarm)| alarm).collect();
-            (self.count_quota_bytes(store), own)
+            let raised = store.alarms().filter(|(member, _)| *member == me);
+            let active: Vec<Alarm> = raised.map(|(_, alarm)| alarm).collect();
+            (self.count_quota_bytes(store), active)
         });
         let is_active = |alarm| active.contains(&alarm);
+
         if self.alarms.was_corrupt && !is_active(Alarm::Corrupt) {
-            // An operator ended it. The next comparison of hashes raises it again if there is still a difference.
+            // Clear the flag, because an operator has ended the alarm. The next hash comparison sets it again if needed.
             self.raft_status.diverged = false;
         }
         self.alarms.was_corrupt = is_active(Alarm::Corrupt);
         let differs = self.raft_status.diverged;
         let difference = &mut self.alarms.difference;
         let is_corrupt = difference.note(differs, is_active(Alarm::Corrupt), now);
+
         let changes = Alarm::ALL.map(|alarm| {
             let is_wanted = match alarm {
                 Alarm::Quota => {
@@ -90,37 +92,41 @@ impl Core {
             (is_wanted != is_active(alarm)).then_some((alarm, is_wanted))
         });
         self.send_changes(changes.into_iter().flatten().collect(), now);
+
         if self.is_disk_full() && self.leads() && is_active(Alarm::DiskFull) {
             self.transfer_leadership_for_space(now);
         }
     }
 
-    /// Sends changes of the alarms to the leader, unless they are on their way.
+    /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // An alarm that an operator ends is raised again at once if its cause remains.
+            // Forget the last proposal, so that an alarm that an operator ends can be raised again at once.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {
             return;
         }
+
         let term = self.term();
-        let is_on_its_way = |sent: &Sent| {
+        let is_in_flight = |sent: &Sent| {
             sent.term == term
                 && sent.changes == changes
                 && now.saturating_sub(sent.at) < CHANGE_WAIT
         };
-        if self.alarms.sent.as_ref().is_some_and(is_on_its_way) {
+        if self.alarms.sent.as_ref().is_some_and(is_in_flight) {
             return;
         }
+
         let commands = changes.iter().map(|&(alarm, is_active)| {
-            let (name, reason) = (alarm.name(), alarm.reason());
+            let name = alarm.name();
             if is_active {
                 let reason = self.applier.with_store(|store| store.explain_alarm(alarm));
                 warn!("ALARM {name}: {reason}")
             } else {
-                info!("alarm {name} ended: {reason}")
+                info!("alarm {name} ended: {}", alarm.reason())
             }
+
             let command = Command::SetAlarm(AlarmChange {
                 member: self.settings.member,
                 alarm,
@@ -132,6 +138,7 @@ impl Core {
             }
         });
         let commands = commands.collect();
+
         self.alarms.sent = Some(Sent {
             term,
             at: now,
@@ -146,26 +153,28 @@ impl Core {
         if last.is_some_and(|last| now.saturating_sub(last) < TRANSFER_INTERVAL) {
             return;
         }
+
         let full: Vec<u64> = self.applier.with_store(|store| {
             let full = store
                 .alarms()
                 .filter(|(_, alarm)| *alarm == Alarm::DiskFull);
             full.map(|(member, _)| member.get()).collect()
         });
-        // For a moment after each check of the quorum no member counts as active; the next tick tries again.
+
+        // Record the time only if a transfer is under way, so that the next tick retries when no voter qualified.
         if self.transfer_leadership_if(|id, _| !full.contains(&id)) {
             self.alarms.transferred = Some(now);
         }
     }
 
-    /// Returns the reason why this member does not accept a write of a client, if it does not.
+    /// Returns the refusal for a client's write if the disk is too full to accept it.
     pub(super) fn refusal_of(&self, command: &[u8]) -> Option<Refused> {
         let is_refused =
             self.is_disk_full() && (codec::needs_space(command) || !self.has_log_space(0));
         is_refused.then_some(Refused::DiskFull)
     }
 
-    /// Returns whether this member, as the leader, can propose a command.
+    /// Returns whether this leader's disk has enough space to propose `command`.
     pub(super) fn has_space_to_propose(&self, command: &[u8]) -> bool {
         !self.is_disk_full() || !codec::needs_space(command) && self.has_log_space(command.len())
     }

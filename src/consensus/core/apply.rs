@@ -33,7 +33,7 @@ pub(crate) struct Applier {
     hash_every: u64,
     events: Vec<Arc<Event>>,
     responses: Vec<Response>,
-    /// The last entry that was committed before this start. Its changes are not logged again.
+    /// The commit index at startup. Changes up to it are replayed without writing their audit log lines again.
     replayed_index: u64,
     logger: ChangeLogger,
     metrics: Arc<Metrics>,
@@ -47,7 +47,7 @@ pub(crate) struct ApplyOutcome {
     pub(crate) bytes: u64,
     /// Whether the members or the configuration changed.
     pub(crate) members_changed: bool,
-    /// An index at which members compare their stores, and the store's hash there.
+    /// The last index in the batch at which members compare stores, and the store's hash at that index.
     pub(crate) hash: Option<(u64, u64)>,
 }
 
@@ -79,7 +79,7 @@ impl Applier {
         }
     }
 
-    /// Applies `committed` while holding the lock once. Responses and events wait for [`Applier::deliver`].
+    /// Applies `committed` under a single write lock. Responses and events are buffered until [`Applier::deliver`].
     pub(crate) fn apply(
         &mut self,
         committed: Vec<eraftpb::Entry>,
@@ -93,6 +93,7 @@ impl Applier {
         let mut applied = lock(&applied);
         let rules = applied.store.access_hash();
         let mut logged = applied.store.last_change_id();
+
         for entry in committed {
             self.applied_index = entry.index;
             outcome.bytes += (entry.data.len() + entry.context.len()) as u64;
@@ -113,6 +114,7 @@ impl Applier {
                         | Command::ReplaceMember { .. }
                 );
             }
+
             if let Some(decoded) = &decoded {
                 self.apply_command(
                     &mut applied.store,
@@ -122,6 +124,7 @@ impl Applier {
                     writes,
                 );
             }
+
             if entry.index <= self.replayed_index {
                 logged = applied.store.last_change_id();
             }
@@ -130,11 +133,13 @@ impl Applier {
                 outcome.hash = Some((entry.index, applied.store.hash()));
             }
         }
+
         if applied.store.last_change_id() != logged && raft.raft.state == StateRole::Leader {
             for change in applied.store.list_changes_after(logged) {
                 self.logger.log(change);
             }
         }
+
         applied.raft_index = self.applied_index;
         applied.raft_status = raft_status;
         if outcome.members_changed {
@@ -142,23 +147,25 @@ impl Applier {
         }
         let rules_changed = applied.store.access_hash() != rules;
         drop(applied);
+
         if rules_changed {
             self.subscriptions.notify_rules_changed();
         }
         outcome
     }
 
-    /// Publishes a status that changed without an entry to apply.
+    /// Publishes the Raft status to readers, if it has changed.
     pub(crate) fn publish(&mut self, raft_status: RaftStatus) {
         if self.read().raft_status != raft_status {
             lock(&self.applied).raft_status = raft_status;
         }
     }
 
-    /// Replaces the store by that of the leader's snapshot.
+    /// Replaces the store with the leader's snapshot, and ends all v2 watches.
     pub(crate) fn install(&mut self, meta: &SnapshotMeta, store: Store) {
         self.applied_index = meta.index;
         self.configuration = meta.configuration.clone();
+
         let mut applied = lock(&self.applied);
         let mut store = store;
         store.keep_counting(&applied.store);
@@ -166,10 +173,11 @@ impl Applier {
         applied.raft_index = meta.index;
         applied.configuration = meta.configuration.clone();
         drop(applied);
+
         self.subscriptions.remove_all();
     }
 
-    /// Starts a watch.
+    /// Starts a v2 watch at index `since`, or at the next event.
     pub(crate) fn watch(
         &mut self,
         interest: Interest,
@@ -185,12 +193,12 @@ impl Applier {
             .subscribe(&applied.store, applied.position(), interest, stream, since)
     }
 
-    /// Ends a watch.
+    /// Unregisters a v2 watch.
     pub(crate) fn unwatch(&mut self, id: &WatcherId) {
         self.subscriptions.remove(id);
     }
 
-    /// Sends an event to the next slice of its watchers.
+    /// Sends an event to the next batch of the long polls that wait for it.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         self.subscriptions.continue_delivery(delivery);
     }
@@ -200,12 +208,12 @@ impl Applier {
         self.applied_index
     }
 
-    /// Returns the configuration as of that entry.
+    /// Returns the Raft configuration as of the last applied entry.
     pub(crate) fn configuration(&self) -> &Configuration {
         &self.configuration
     }
 
-    /// Returns the members as of that entry.
+    /// Returns the members as of the last applied entry.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.with_store(|store| store.members().cloned().collect())
     }
@@ -215,7 +223,7 @@ impl Applier {
         self.with_store(|store| store.members().find(|member| member.id == id).cloned())
     }
 
-    /// Reads the store.
+    /// Calls `read` with the store, under the read lock.
     pub(crate) fn with_store<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
         read(&self.read().store)
     }
@@ -239,19 +247,21 @@ impl Applier {
         let Some((steps, stamped)) = member_changes::decode(entry.context.clone()) else {
             return expect_valid(Err("not a membership entry"), entry.index);
         };
-        // One by one, though in one entry: at most one of them concerns the voters, so Raft needs no joint configuration.
+
+        // Apply the steps one at a time. At most one of them changes the voters, so Raft needs no joint configuration.
         for step in steps {
             match raft.apply_conf_change(&member_changes::to_conf_change(&[step])) {
                 Ok(configuration) => {
                     self.configuration =
                         crate::consensus::adapter::convert::from_raft_configuration(&configuration);
                 }
-                // The result depends on the configuration alone, so all members refuse the same entry.
+                // Log and continue: the result depends only on the configuration, so every member refuses the same step.
                 Err(error) => {
                     error!(index = entry.index, %error, "membership change refused by raft")
                 }
             }
         }
+
         info!(
             voters = self.configuration.voters.len(),
             learners = self.configuration.learners.len(),
@@ -260,6 +270,7 @@ impl Applier {
         if !self.configuration.contains(raft.raft.id) {
             step_down(raft);
         }
+
         expect_valid(codec::decode_entry(&stamped), entry.index)
     }
 
@@ -274,6 +285,7 @@ impl Applier {
     ) {
         let responder = entry.id().and_then(|id| writes.take(id));
         let (author, inner) = entry.split_author();
+
         let v3_result = match inner {
             LogEntry::V3 { stamp, id, command } => {
                 if matches!(command.operation, Operation::Maintain) {
@@ -282,6 +294,7 @@ impl Applier {
                 let started = self.timer.start(&command.operation);
                 let keys = store.keyspace().count();
                 let result = store.apply_v3_entry(*stamp, *id, logged.term, command, author);
+
                 let counts = &self.metrics.operations;
                 if let Some(result) = &result {
                     let took = self.timer.stop(&command.operation, started);
@@ -311,6 +324,7 @@ impl Applier {
             | LogEntry::Authored { .. }
             | LogEntry::ClientUrls { .. } => None,
         };
+
         if let Some(result) = v3_result {
             if let Some(Responder::V3(sender)) = responder {
                 let revision = store.keyspace().revision();
@@ -324,10 +338,12 @@ impl Applier {
             }
             return;
         }
+
         let result = store.apply_entry(entry, logged.term, &mut self.events);
         let Some(Responder::V2(sender)) = responder else {
             return;
         };
+
         let store_index = match &result {
             Ok(Some(outcome)) => outcome.index(),
             Err(error) => error.index,
@@ -343,23 +359,25 @@ impl Applier {
             (Err(error), LogEntry::Command(stamped))
                 if error.code == Code::InvalidField && store.has_evicted_response(&stamped.command)
         );
+
         let written = result.transpose().map(|result| V2Written {
             result,
             position,
             is_duplicate,
         });
-        // Without a result, the store took it for a command that was applied long ago.
+        // Report an unknown outcome if there is no result: the store skipped the command as already applied.
         let written = written.ok_or(Refused::Unanswered);
         self.responses.push(Response::V2(sender, written));
     }
 
-    /// Sends the responses and the events of what was applied. No watch may start between [`Applier::apply`] and this.
+    /// Sends the buffered responses and events. No watch may start between [`Applier::apply`] and this call.
     pub(crate) fn deliver(&mut self) {
         if self.responses.is_empty() && self.events.is_empty() {
             return;
         }
-        // Responses first: an event may have thousands of watchers. A watch that starts after a response is started by this
-        // thread, so after these events.
+
+        // Send responses first, because an event may have thousands of watchers. A client that starts a watch on receiving
+        // its response cannot overtake the events, because this thread starts all watches.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });
@@ -374,6 +392,7 @@ fn step_down(raft: &mut RawNode<RaftLog>) {
     if raft.state != StateRole::Leader {
         return;
     }
+
     let voters = raft.prs().iter().filter(|(id, progress)| {
         progress.recent_active && raft.prs().conf().voters().contains(**id)
     });
@@ -381,6 +400,7 @@ fn step_down(raft: &mut RawNode<RaftLog>) {
     if let Some(best) = best.map(|(id, _)| *id) {
         raft.send_timeout_now(best);
     }
+
     raft.become_follower(raft.term, raft::INVALID_ID);
 }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::store::ClusterTime;
 
-/// A clock that is ahead of the leader's is set back by at most one part in this number of the elapsed time.
-/// The rate is well above the difference between two oscillators.
+/// Limit on the correction of a clock that is ahead of the leader's: it is set back by at most the elapsed time divided by
+/// this number. That rate is well above the drift between two hardware clocks.
 const BACK_PART: u32 = 1_000;
 
 /// A reading of the cluster's clock that advances with this member's monotonic time.
@@ -16,7 +16,7 @@ const BACK_PART: u32 = 1_000;
 pub struct Clock {
     reading: ClusterTime,
     taken: Duration,
-    /// The term of the leader whose readings it follows.
+    /// The term of the leader that this clock follows.
     term: u64,
 }
 
@@ -38,20 +38,21 @@ impl Clock {
     /// Advances the clock to `stamp`, the time of an applied entry, if it reads less.
     pub fn advance_to(&mut self, stamp: ClusterTime, now: Duration) {
         if stamp > self.read(now) {
-            (self.reading, self.taken) = (stamp, now);
+            self.reading = stamp;
+            self.taken = now;
         }
     }
 
     /// Follows the reading of the leader of `term`, from a heartbeat or an entry's stamp.
     ///
-    /// The reading of a new leader is adopted even if it is behind, as that of a leader that has just started
-    /// may be: its deadlines are based on it, and a later leader whose clock is ahead would let them pass
-    /// early. In the same term, a reading that is behind is usually a delayed message; the clock is set back
-    /// only slowly, just enough to correct an oscillator that runs fast.
+    /// A new leader's reading is adopted even if it is behind, which can happen after a restart. That leader bases its
+    /// deadlines on the reading, so a later leader with a clock ahead of it would expire them early. Within one term, a
+    /// reading that is behind usually comes from a delayed message, so the clock is set back only enough to correct drift.
     pub fn follow(&mut self, term: u64, reading: ClusterTime, now: Duration) {
         if term < self.term {
             return;
         }
+
         let mut reading = reading;
         if term == self.term {
             let back = now.saturating_sub(self.taken) / BACK_PART;
@@ -59,6 +60,7 @@ impl Clock {
             let least = self.read(now).as_nanos().saturating_sub(back);
             reading = reading.max(ClusterTime::from_nanos(least));
         }
+
         *self = Self {
             reading,
             taken: now,
@@ -66,7 +68,7 @@ impl Clock {
         };
     }
 
-    /// Stops following: this member leads in `term`.
+    /// Records that this member leads in `term`, so that readings of earlier leaders are ignored.
     pub fn lead(&mut self, term: u64) {
         self.term = term;
     }

@@ -1,7 +1,7 @@
 //! Commit notifications from the leader to its followers.
 //!
-//! Each message with entries carries it. The leader waits a moment for the next one: to tell at once costs two messages for
-//! each write and follower. Only a follower whose own clients wait for a response is told at once.
+//! Every append carries the commit index, so the leader waits briefly for the next append: a separate notification costs two
+//! messages per write and follower. Only a follower whose clients wait for the commit is notified at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,14 +10,13 @@ use raft::eraftpb::MessageType;
 
 use super::Core;
 
-/// Maximum delay before a follower is notified of a commit, if no client of it waits for that and no further write
-/// follows.
+/// Maximum time for which a commit notification waits for an append that could carry it.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// The commit index sent to each follower.
 #[derive(Default)]
 pub(super) struct CommitNotifier {
-    /// By the member's id.
+    /// The notification state of each follower, by member id.
     followers: BTreeMap<u64, SentCommit>,
     /// The deadline for notifying the followers that lack the commit index.
     due: Option<Duration>,
@@ -25,9 +24,9 @@ pub(super) struct CommitNotifier {
 
 #[derive(Clone, Copy, Default)]
 struct SentCommit {
-    /// The commit index in the last message to it.
+    /// The highest commit index sent to the follower.
     committed: u64,
-    /// The last entry that one of its clients waits for.
+    /// The highest log index that a client of the follower waits for.
     awaited: u64,
 }
 
@@ -58,7 +57,8 @@ impl CommitNotifier {
     ) -> Vec<u64> {
         let is_late = self.due.is_some_and(|due| now >= due);
         let mut due = Vec::new();
-        let mut knows_all = true;
+        let mut all_notified = true;
+
         for follower in followers {
             let told = self.followers.entry(follower).or_default();
             if told.committed >= committed {
@@ -68,10 +68,11 @@ impl CommitNotifier {
                 told.committed = committed;
                 due.push(follower);
             } else {
-                knows_all = false;
+                all_notified = false;
             }
         }
-        self.due = if knows_all {
+
+        self.due = if all_notified {
             None
         } else {
             self.due.or(Some(now + DELAY_MAX))
@@ -81,20 +82,23 @@ impl CommitNotifier {
 }
 
 impl Core {
-    /// Tells the followers what is committed, as far as they have to know it now. A follower that cannot be sent entries at the
-    /// moment learns it with the next heartbeat.
+    /// Sends the commit index to the followers whose notification is due. A follower whose appends are paused learns it from
+    /// the next heartbeat.
     pub(super) fn notify_commit(&mut self, now: Duration) {
         if !self.leads() {
             self.commit_notifier = CommitNotifier::default();
             return;
         }
+
         let raft = &mut self.raft.raft;
         for message in &raft.msgs {
             if message.get_msg_type() == MessageType::MsgAppend {
                 self.commit_notifier.sent(message.to, message.commit);
             }
         }
-        let (me, committed) = (raft.id, raft.raft_log.committed);
+
+        let me = raft.id;
+        let committed = raft.raft_log.committed;
         let followers = raft.prs().iter().map(|(id, _)| *id).filter(|id| *id != me);
         for follower in self.commit_notifier.take_due(followers, committed, now) {
             raft.send_append(follower);

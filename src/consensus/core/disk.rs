@@ -1,4 +1,4 @@
-//! The state of this member's disk: whether it responds, and the writes of an idle log.
+//! Detection of a stalled or full disk, and the write of the commit index once the log is idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,22 +15,22 @@ const RECORD_BYTES: u64 = 256;
 /// An upper bound on the overhead of an entry, in bytes.
 const ENTRY_FRAME_BYTES: u64 = 16;
 
-/// The writes of this member's disk.
+/// The pending WAL writes of this member, and the health of its disk.
 #[derive(Default)]
 pub(super) struct DiskWatch {
-    /// The oldest write that is not on disk, and the number of ticks for which it has been pending.
+    /// The number of the oldest unsynced write, and for how many ticks it has been pending.
     waiting: Option<(u64, u32)>,
     /// The commit index in the last write.
     commit_written: u64,
     /// The number and the time of the last write.
     last_write: (u64, Duration),
-    /// Whether the commit index is to be written although nothing else is.
+    /// Whether the commit index needs a write of its own, because the log is idle.
     is_commit_due: bool,
-    /// Whether the kernel shows that requests to it are not completed.
+    /// Whether the kernel reports that I/O requests to the disk do not complete.
     is_stuck: bool,
-    /// Number of bytes of entries that fit on the disk, if it is full.
+    /// The bytes still available for entries while the disk counts as full; `None` otherwise.
     space: Option<u64>,
-    /// The writes that are not on disk: number and size. Bounded as the queue of the WAL.
+    /// The number and size of each unsynced write. It is bounded like the WAL's queue.
     unsynced: VecDeque<(u64, u64)>,
 }
 
@@ -49,11 +49,12 @@ impl Core {
     /// longer apply anything.
     pub(super) fn watch_disk(&mut self, now: Duration) {
         let oldest = self.pending_readies.oldest_write();
-        // Counted in ticks, so that a pause of the process does not count as disk latency.
+        // Count in ticks, so that a pause of the process is not mistaken for disk latency.
         self.disk.waiting = oldest.map(|number| match self.disk.waiting {
             Some((before, ticks)) if before == number => (number, ticks.saturating_add(1)),
             _ => (number, 0),
         });
+
         let ticks = self.disk.waiting.map_or(0, |(_, ticks)| ticks);
         let is_stalled = self.disk.is_stuck
             || self.settings.heartbeat.saturating_mul(ticks)
@@ -64,16 +65,20 @@ impl Core {
             None => DiskStatus::Working,
         };
         self.set_disk_status(status);
+
         if self.is_disk_full() {
             self.snapshots.request_for_space(self.applied_index(), now);
         }
+
         if is_stalled && self.leads() {
-            // Only to a voter whose disk is faster: it has entries that are not on this one.
+            // Choose a voter with entries that are not synced here, which shows that its disk is faster. On an idle log,
+            // accept any voter.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };
             self.transfer_leadership_beyond(beyond);
         }
+
         let is_idle = oldest.is_none()
             && now.saturating_sub(self.disk.last_write.1) >= self.settings.heartbeat;
         let is_behind = self.hard_state.commit > self.disk.commit_written;
@@ -85,6 +90,7 @@ impl Core {
         if before == status {
             return;
         }
+
         match (before, status) {
             (_, DiskStatus::Stalled) => warn!("ALARM: the disk does not respond"),
             (_, DiskStatus::Full) => {
@@ -96,13 +102,13 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Records whether the kernel shows that requests to the disk are not completed. An idle member has no write of its own by
-    /// which it would notice.
+    /// Records whether the kernel reports stuck I/O on the disk. An idle member writes nothing, and would not notice
+    /// otherwise.
     pub fn disk_stuck(&mut self, is_stuck: bool) {
         self.disk.is_stuck = is_stuck;
     }
 
-    /// Records how many bytes of entries can still be written because the disk is full; none if it is not.
+    /// Records the bytes still available for entries on a full disk. `None` means that the disk is not full.
     pub fn log_space(&mut self, left: Option<u64>) {
         self.disk.space = left;
         if left.is_some() {
@@ -136,6 +142,7 @@ impl Core {
     pub(super) fn record_write(&mut self, number: u64, batch: &Batch, now: Duration) {
         let frames = batch.entries.len() as u64 * ENTRY_FRAME_BYTES;
         let bytes = batch.entry_bytes() as u64 + frames + RECORD_BYTES;
+
         self.disk.unsynced.push_back((number, bytes));
         self.disk.commit_written = self.hard_state.commit;
         self.disk.last_write = (number, now);
@@ -147,13 +154,14 @@ impl Core {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a write of the commit index, and of a snapshot that shortens the log, if the log became idle without
-    /// them. On a full disk a snapshot does not wait for that.
+    /// Returns a WAL write with the commit index and any pending compaction, if one is due. It is due once the log is idle,
+    /// or at once for a compaction on a full disk.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;
         }
-        // It says nothing new about earlier writes, which are on disk.
+
+        // Reuse the last write's number, because this write belongs to no new `Ready`.
         let (number, _) = self.disk.last_write;
         let batch = Batch {
             hard_state: Some(self.hard_state),

@@ -1,4 +1,5 @@
-//! The retries of forwarded writes. The store would apply each only once, but a slow cluster must not also store it again.
+//! Deduplication of forwarded writes. The store applies a retry only once anyway, but appending it would add load to a slow
+//! cluster.
 
 use std::collections::BTreeSet;
 
@@ -17,21 +18,27 @@ impl Core {
         let sequences = || commands.iter().map(|command| command.id.sequence);
         let known = self.last_forwarded.get(&from).copied();
         let mut last = sequences().max().max(known);
-        // Nearly all commands are new, and follow the last one. The first ones of a term may be in the inherited log.
+
+        // Search the log only if a duplicate is possible: the sequence numbers repeat, or this is the follower's first batch
+        // in this term, which an earlier leader may have appended.
         if known.is_none() || sequences().min() <= known {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // A follower of an earlier version needs an entry to end a write that a snapshot has skipped.
+                // Below version 4, keep applied commands: an older follower that received one in a snapshot needs another
+                // entry to respond to its client.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
-                commands.retain(|one| !unapplied.contains(&one.id.sequence) && !is_applied(one.id));
+                commands.retain(|command| {
+                    !unapplied.contains(&command.id.sequence) && !is_applied(command.id)
+                });
             });
         }
+
         self.last_forwarded.extend(last.map(|last| (from, last)));
     }
 
-    /// Ends the writes among `retries` that this member's store has from a snapshot. Their results are unknown.
+    /// Removes and fails the `retries` that an installed snapshot already contains, because their results are unknown here.
     pub(super) fn refuse_skipped(&mut self, retries: &mut Vec<Forwarded>) {
         self.applier.with_store(|store| {
             for skipped in retries.extract_if(.., |retry| store.has_applied(retry.id)) {
@@ -44,10 +51,12 @@ impl Core {
 
     /// Returns the sequence numbers of a member's commands that are queued or in the log, and not applied yet.
     fn find_unapplied(&self, member: MemberId) -> BTreeSet<u64> {
-        let (log, first) = (&self.raft.raft.raft_log, self.applied_index() + 1);
+        let log = &self.raft.raft.raft_log;
+        let first = self.applied_index() + 1;
         let entries = log.entries(first, None, GetEntriesContext::empty(false));
         let normal = (entries.iter().flatten())
             .filter(|entry| entry.get_entry_type() == EntryType::EntryNormal);
+
         let queued = self.proposals.iter().filter_map(|(id, _)| *id);
         let ids = queued.chain(normal.filter_map(|entry| codec::id_of(&entry.data)));
         ids.filter(|id: &CommandId| id.member == member)

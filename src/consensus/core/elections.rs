@@ -1,7 +1,7 @@
-//! Passes time to the raft crate, which counts ticks, and keeps elections short.
+//! Election timing: converts elapsed time to ticks of the raft crate, and avoids split votes.
 //!
-//! The ticks are short, and run many at once when this member wakes up anyway: an idle member wakes up no more often
-//! than with one tick per heartbeat.
+//! Ticks are much shorter than a heartbeat interval, but run in batches when the member wakes up anyway, so they cause no
+//! extra wakeups.
 
 use std::time::Duration;
 
@@ -16,19 +16,20 @@ impl Core {
     /// Campaigns at once if this member is the only voter: waiting for an election timeout is not necessary.
     pub fn campaign_if_alone(&mut self) {
         if self.applier.configuration().voters == [self.settings.member.get()] {
-            // Fails only if there are entries to apply first; then it campaigns after the timeout.
+            // Ignore a failure: it means that entries must be applied first, and the election timeout then starts a campaign.
             let _ = self.raft.campaign();
         }
     }
 
-    /// Runs the ticks of one heartbeat interval at a leader, or those that are due at another member.
+    /// Ticks the raft crate: by one heartbeat interval at a leader, and by the elapsed time at any other member.
     pub(super) fn tick_raft(&mut self, now: Duration) {
         if !self.leads() {
             return self.pass_time(now);
         }
+
         self.ticked_until = now;
         for _ in 0..HEARTBEAT_TICKS {
-            // It may lose leadership meanwhile.
+            // Check on every tick, because a tick can make the leader step down.
             if self.leads() {
                 self.raft.tick();
             }
@@ -38,10 +39,11 @@ impl Core {
     /// Runs the ticks that are due at a member that does not lead. It campaigns if it has not heard from a leader.
     pub fn pass_time(&mut self, now: Duration) {
         let tick = self.settings.raft_tick();
-        // A process that was paused does not catch up: messages of the leader may be waiting.
+        // Cap the elapsed time, so that a paused process reads the leader's queued messages before it campaigns.
         let earliest = now.saturating_sub(self.settings.heartbeat * 3 / 2);
         self.ticked_until = self.ticked_until.max(earliest);
-        // It changes with the messages of others and with the disk.
+
+        // Check only once, because this depends on messages and on the disk, and not on the ticks below.
         let may_campaign = self.may_campaign();
         while !self.leads() && self.ticked_until + tick <= now {
             self.ticked_until += tick;
@@ -51,7 +53,7 @@ impl Core {
                 self.wait_for_others()
             };
             if has_campaigned && self.raft.raft.state == StateRole::PreCandidate {
-                // The raft crate keeps the timeout: two that asked at the same moment would do so again.
+                // Draw a new timeout. The raft crate keeps the old one, so two simultaneous candidates would collide again.
                 self.raft.raft.reset_randomized_election_timeout();
             }
         }
@@ -68,33 +70,35 @@ impl Core {
         false
     }
 
-    /// Passes time before a message of this kind is handled.
+    /// Brings the election timer up to date before a message of this kind is handled.
     pub(super) fn pass_time_before(&mut self, kind: RaftKind, now: Duration) {
         let is_from_leader = matches!(
             kind,
             RaftKind::Append | RaftKind::Heartbeat | RaftKind::Snapshot
         );
         if is_from_leader {
-            // The message restarts the election timeout.
+            // Skip the pending ticks, because the message restarts the election timeout.
             self.ticked_until = now;
         } else {
             self.pass_time(now);
         }
     }
 
-    /// Returns whether the raft crate may see a request for a vote. Of two members that ask for votes at the same moment and have
-    /// the same log, the one with the higher id goes first: otherwise each votes for itself, and none wins.
+    /// Returns whether to pass a vote request to the raft crate. If two pre-candidates have equal logs, the one with the
+    /// lower id yields, which avoids a split vote.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
-        let mine = self.last_entry();
+        let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
         let is_tie = message.kind == RaftKind::PreVote
             && raft.state == StateRole::PreCandidate
-            && (message.log_term, message.index) == mine;
+            && (message.log_term, message.index) == local_last;
+
         if is_tie && from > self.settings.member {
             raft.become_follower(raft.term, INVALID_ID);
             return true;
         }
-        // A campaign that has found no majority for a while must not block another candidate.
+
+        // Drop the rival's request only for half an election timeout, so that a stalled campaign cannot block it.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 
@@ -115,6 +119,7 @@ impl Core {
         if self.leads() || !raft.promotable() || !self.may_campaign() {
             return None;
         }
+
         let ticks = raft
             .randomized_election_timeout()
             .saturating_sub(raft.election_elapsed);

@@ -7,44 +7,46 @@ use tracing::error;
 
 use crate::cluster::MemberId;
 
-/// Number of hashes that are kept for comparison: of this member, and of all others together.
+/// Maximum length of each list of recent hashes: this member's, and the list shared by all other members.
 const HASHES_MAX: usize = 32;
 
-/// The verdict of the hashes on this member's store.
+/// The result of comparing this member's store hash with those of the other members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Agreement {
-    /// It is the same as that of most members, or has not been compared.
+    /// The store matches the majority, or has not been compared yet.
     #[default]
     Same,
-    /// Another member's differs, and there is no majority for either.
+    /// The store differs from another member's, and neither hash has a majority.
     Unclear,
-    /// A majority has another one: this one is damaged.
+    /// A majority agrees on a different hash, so this member's store is damaged.
     Damaged,
 }
 
 /// The latest hashes of this member and of the others.
 #[derive(Default)]
 pub(crate) struct Hashes {
-    /// Index and hash.
+    /// This member's recent hashes, as (log index, hash).
     own: VecDeque<(u64, u64)>,
-    /// Member, index and hash.
+    /// The other members' recent hashes, as (member, log index, hash).
     others: VecDeque<(MemberId, u64, u64)>,
     agreement: Agreement,
 }
 
 impl Hashes {
-    /// Adds a hash of this member, one of `members`. Returns the new verdict.
+    /// Records this member's hash at `index`, and returns the new verdict. `members` is the size of the cluster.
     pub(crate) fn add_own(&mut self, index: u64, hash: u64, members: usize) -> Agreement {
-        // If a member is missing in the last comparison, its hash has not come in all this time.
+        // Finalize the previous comparison, because hashes that are still missing by now will not arrive.
         if let Some((last, own)) = self.own.back().copied() {
             self.conclude(last, own, members, true);
         }
-        keep(&mut self.own, (index, hash));
+
+        push_bounded(&mut self.own, (index, hash));
         for (member, at, other) in &self.others {
             if *at == index {
                 log_difference(*member, index, hash, *other);
             }
         }
+
         self.conclude(index, hash, members, false);
         self.agreement
     }
@@ -56,7 +58,7 @@ impl Hashes {
         (index, hash): (u64, u64),
         members: usize,
     ) -> Agreement {
-        keep(&mut self.others, (member, index, hash));
+        push_bounded(&mut self.others, (member, index, hash));
         let own = self.own.iter().find(|(at, _)| *at == index).copied();
         if let Some((_, own)) = own {
             log_difference(member, index, own, hash);
@@ -65,7 +67,8 @@ impl Hashes {
         self.agreement
     }
 
-    /// Compares the hashes at `index`, of so many members. `is_last` says that no others are expected.
+    /// Updates the verdict from the hashes at `index`. `members` is the cluster size, and `is_last` means that no more hashes
+    /// are expected.
     fn conclude(&mut self, index: u64, own: u64, members: usize, is_last: bool) {
         let majority = members / 2 + 1;
         let at_index = self.others.iter().filter(|(_, at, _)| *at == index);
@@ -76,6 +79,7 @@ impl Hashes {
             .max();
         let same = self.count(index, |other| other == own) + 1;
         let known = self.count(index, |_| true) + 1;
+
         if largest.is_some_and(|count| count >= majority) {
             self.agreement = Agreement::Damaged;
         } else if self.agreement != Agreement::Damaged {
@@ -96,7 +100,7 @@ impl Hashes {
     }
 }
 
-fn keep<T>(hashes: &mut VecDeque<T>, hash: T) {
+fn push_bounded<T>(hashes: &mut VecDeque<T>, hash: T) {
     if hashes.len() == HASHES_MAX {
         hashes.pop_front();
     }

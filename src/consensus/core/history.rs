@@ -1,5 +1,5 @@
-//! The leader's compactions of old v3 versions, where no retention is configured. They are ordinary entries, so members with other
-//! settings apply the same.
+//! Automatic compaction of old v3 versions when no retention is configured. The leader proposes ordinary log entries, so all
+//! members compact alike, whatever their settings.
 
 use std::time::Duration;
 
@@ -9,18 +9,19 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The part of the quota that old versions may always take, so that a nearly full store is not compacted after each write.
+/// The divisor of the quota that gives the space always allowed for old versions, so that a nearly full store is not
+/// compacted after each write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// The old versions that raise no alarm, since writes go on while a compaction is on its way. More of them do: the leader may have
-/// other settings.
+/// Bytes of old versions that do not count towards the quota alarm, because writes continue while a compaction is pending.
+/// Anything beyond counts, because a leader with other settings may never compact.
 const LAG_BYTES: usize = 64 << 20;
 
-/// The old versions above which a compaction does not wait for the next heartbeat.
+/// Bytes of old versions above which a compaction is proposed without waiting for the next heartbeat.
 const URGENT_BYTES: usize = LAG_BYTES / 4;
 
 impl Core {
-    /// Sets whether compactions are left to a retention that the operator has configured.
+    /// Sets whether the operator has configured a retention, which disables the automatic compactions of this module.
     pub(crate) fn keep_history(&mut self, is_kept: bool) {
         self.keeps_history = is_kept;
     }
@@ -30,12 +31,14 @@ impl Core {
         if self.keeps_history {
             return None;
         }
+
         self.applier.with_store(|store| {
             let keyspace = store.keyspace();
-            // Until then its sizes include what the last compaction frees.
+            // Wait until the last compaction is swept, because the sizes still include the versions that it frees.
             if !keyspace.is_swept_to(keyspace.compacted()) {
                 return None;
             }
+
             let (revision, reason) = match self.settings.store_bytes_max {
                 Some(quota) if is_near_quota(store, quota) => (halve(keyspace)?, "quota"),
                 Some(_) | None => (keyspace.aged_compaction(now)?, "age"),
@@ -46,11 +49,12 @@ impl Core {
         })
     }
 
-    /// Proposes maintenance after entries were applied, if writes could outrun one step for each heartbeat.
+    /// Proposes v3 maintenance without waiting for the next heartbeat, if a sweep is unfinished or a compaction is urgent.
     pub(super) fn hasten_maintenance(&mut self, now: Duration) {
         if !self.leads() || self.maintenance_proposed.is_some() {
             return;
         }
+
         let is_urgent = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
             let is_near = |quota| is_near_quota(store, quota);
@@ -59,13 +63,14 @@ impl Core {
                     && keyspace.past_bytes() > URGENT_BYTES
                     && self.settings.store_bytes_max.is_some_and(is_near)
         });
+
         if is_urgent && self.may_expire(now) {
             self.propose_maintenance(now);
         }
     }
 
-    /// Returns the number of steps of maintenance to propose now. A sweep frees twice as many versions as were written since
-    /// its last steps, so it keeps up with any rate of writes, at any round trip.
+    /// Returns how many maintenance steps to propose. They free twice as many versions as were written since the last steps,
+    /// so that the sweep keeps up with any write rate and latency.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
@@ -74,11 +79,13 @@ impl Core {
             let behind = last.map_or(0, |last| keyspace.count_sweep_steps(last));
             (behind, keyspace.revision())
         });
+
         self.maintained_revision = Some(revision);
         1 + 2 * behind
     }
 
-    /// Returns the bytes that count towards this member's alarm of the quota. Only the leader's retention keeps history.
+    /// Returns the store size to compare with the quota. Up to [`LAG_BYTES`] of old versions are exempt, except at a leader
+    /// with a configured retention.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };
@@ -93,8 +100,9 @@ fn is_near_quota(store: &Store, quota: u64) -> bool {
     past > (free / 2).max((quota / QUOTA_SHARE_MIN).min(LAG_BYTES as u64 / 2))
 }
 
-/// Returns the revision in the middle of the history, unless there is none.
+/// Returns the revision halfway between the last compaction and now, or `None` if there is nothing to compact.
 fn halve(keyspace: &Keyspace) -> Option<Revision> {
-    let (oldest, current) = (keyspace.compacted().max(1), keyspace.revision());
+    let oldest = keyspace.compacted().max(1);
+    let current = keyspace.revision();
     (oldest < current).then(|| current - (current - oldest) / 2)
 }

@@ -1,8 +1,8 @@
 //! Log entries that this member acknowledged and then lost: its disk was damaged, or replaced by an older copy.
 //!
-//! A log does not show that its end is missing. But the leader knows what each member acknowledged, and every request
-//! for a vote says what is committed. A member whose log ends before that neither campaigns nor votes for another with
-//! such a log: acknowledged writes would be lost with it. It receives the entries again from the leader.
+//! A member cannot tell by itself that its log was truncated. But the leader knows what each member acknowledged, and every
+//! vote request carries a commit index. A member whose log ends before that index neither campaigns nor votes for another
+//! incomplete log, which would lose acknowledged writes. It gets the entries from the leader again.
 
 use std::time::Duration;
 
@@ -13,23 +13,23 @@ use super::Core;
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 
-/// Number of election timeouts for which a member whose last record was incomplete delays its first vote: if the record was
-/// acknowledged, another member reports that in this time.
+/// Election timeouts for which a member abstains after finding a torn record at the end of its log. This gives the other
+/// members time to reveal whether the record was acknowledged.
 const ABSTENTION_TIMEOUTS: u32 = 3;
 
-/// Time without a leader before missing entries are logged, and the interval of that line.
+/// Time without a leader before missing entries are first logged.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// Interval at which missing entries are logged again.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-/// Entries that this member's log should have.
+/// The evidence of which committed entries this member's log must contain.
 #[derive(Default)]
 pub(super) struct KnownEntries {
-    /// Term and index of the last entry that is known to be committed. (Of an entry that was lost here, the term is at
-    /// least this one.)
+    /// The term and index of the last entry known to be committed. If the entry was lost here, the term is a lower bound.
     committed: (u64, u64),
-    /// Until then it does not vote.
+    /// The time until which this member does not vote.
     abstains_until: Duration,
-    /// When it is logged next that entries are missing, while there is no leader.
+    /// The time of the next log line about missing entries, while there is no leader.
     report_at: Option<Duration>,
 }
 
@@ -43,7 +43,7 @@ impl Core {
         }
     }
 
-    /// Returns whether this member may stand for election and vote, as far as its log shows.
+    /// Returns whether the log has all entries known to be committed, and this member is not abstaining.
     pub(super) fn is_log_whole(&self) -> bool {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
@@ -56,6 +56,7 @@ impl Core {
             self.known_entries.report_at = None;
             return;
         }
+
         let report_at = &mut self.known_entries.report_at;
         if now >= *report_at.get_or_insert(now + REPORT_AFTER) {
             *report_at = Some(now + REPORT_EVERY);
@@ -79,12 +80,11 @@ impl Core {
         (log.last_term(), log.last_index())
     }
 
-    /// Looks for entries that were lost, here or at the sender, before the raft crate sees a message. Returns whether it
-    /// may see it.
+    /// Checks a message for signs of entries lost here or at the sender. Returns whether to pass it to the raft crate.
     pub(super) fn check_for_losses(&mut self, from: MemberId, message: &mut RaftMessage) -> bool {
         match message.kind {
             RaftKind::Heartbeat => {
-                // The leader's commit index is authoritative.
+                // Stop abstaining, because the leader's commit index shows whether entries were lost.
                 self.known_entries.abstains_until = Duration::ZERO;
                 self.report_lost_entries(from, message);
             }
@@ -111,14 +111,15 @@ impl Core {
         self.known_entries.committed = self.known_entries.committed.max(committed);
     }
 
-    /// Requests entries again if the log ends before the heartbeat's commit index, up to which this member has acknowledged
-    /// them.
+    /// Asks the leader to resend entries if the log ends before the heartbeat's commit index. That index never exceeds what
+    /// this member has acknowledged.
     fn report_lost_entries(&mut self, from: MemberId, heartbeat: &mut RaftMessage) {
         let (last_term, last) = self.last_entry();
         let acknowledged = heartbeat.commit;
         if heartbeat.term < self.term() || acknowledged <= last {
             return;
         }
+
         let lost = (last_term, acknowledged);
         if self.known_entries.committed < lost {
             self.known_entries.committed = lost;
@@ -129,7 +130,8 @@ impl Core {
                  directory is an older copy. They are requested from the leader"
             );
         }
-        // The raft crate would stop the process.
+
+        // Lower the commit index, because the raft crate panics if it is beyond the end of the log.
         heartbeat.commit = self.raft.raft.raft_log.committed;
         if heartbeat.term == self.term() {
             let rejection = RaftMessage {
@@ -152,11 +154,16 @@ impl Core {
     /// raft crate may see the rejection.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
+
+        if !is_current {
+            return true;
+        }
+
         let committed = self.raft.raft.raft_log.committed;
-        let progress = self.raft.raft.mut_prs().get_mut(from.get());
-        let Some(progress) = progress.filter(|_| is_current) else {
+        let Some(progress) = self.raft.raft.mut_prs().get_mut(from.get()) else {
             return true;
         };
+
         match Rejection::of(response, progress, committed) {
             Rejection::Late => false,
             Rejection::Plain => true,
@@ -168,7 +175,7 @@ impl Core {
                 );
                 progress.become_probe();
                 progress.matched = 0;
-                // The raft crate goes on from here.
+                // Probe from the rejected index, so that the raft crate does not discard the rejection as stale.
                 progress.next_idx = response.index + 1;
                 true
             }
@@ -179,12 +186,11 @@ impl Core {
 /// The meaning of a follower's rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rejection {
-    /// Its log does not have the entry before them.
+    /// An ordinary mismatch: the follower lacks the entry that precedes the append.
     Plain,
-    /// It no longer has entries that it had acknowledged.
+    /// The follower no longer has entries that it had acknowledged.
     Lost,
-    /// The message was overtaken by another one that acknowledged more. The raft crate would send entries again that the
-    /// follower has.
+    /// A stale rejection, overtaken by a later acknowledgement. The raft crate would needlessly resend entries.
     Late,
 }
 
@@ -193,7 +199,9 @@ impl Rejection {
         if response.request_snapshot != 0 || progress.state == ProgressState::Snapshot {
             return Self::Plain;
         }
-        let (index, matched) = (response.index, progress.matched);
+
+        let index = response.index;
+        let matched = progress.matched;
         if response.reject_hint < matched && index >= matched.min(committed) {
             Self::Lost
         } else if index <= matched {

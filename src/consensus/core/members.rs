@@ -1,5 +1,5 @@
-//! The leader's part in the membership: it promotes learners, removes members, and proposes changes. And what each
-//! member knows of the others: when they were last heard from, and their current addresses.
+//! Membership management. The leader promotes learners, removes members and proposes changes. Every member tracks its peers'
+//! last contact and current addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,28 +22,28 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts that a leader that is to be removed waits for a successor.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// Number of election timeouts that a member must be without a leader before it accepts a report that it is a copy.
+/// Election timeouts without a leader after which a member believes a report that its data directory is a duplicate.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The activity of the other members, from their messages.
 pub(super) struct PeerActivity {
     /// When each other member was last heard from.
     last_heard: BTreeMap<MemberId, Duration>,
-    /// The start of its leadership, or of the last pause of its process if that was later.
+    /// The time at which this member became leader, or at which its process last resumed from a pause if that is later.
     leads_since: Duration,
-    /// The last tick.
+    /// The time of the last tick.
     last_tick: Duration,
-    /// The last check whether a member is to be removed.
+    /// The time of the last check for a member to remove.
     last_removal_check: Duration,
-    /// The peer URL with which each member last connected. It overrides the record: without a connection to a member that
-    /// moved there may be no leader that could record its URL, and one whose URL an operator has changed moves only when it
-    /// restarts.
+    /// The peer URL that each member announced when it last connected. It overrides the stored URL for two reasons: a moved
+    /// member may be needed to elect the leader that stores its URL, and a URL changed by an operator takes effect only when
+    /// that member restarts.
     announced_urls: BTreeMap<MemberId, String>,
     /// When this leader first saw each learner; its silence counts from then.
     learners_since: BTreeMap<MemberId, Duration>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
-    /// When it, the leader that is to be removed, first tried to transfer leadership.
+    /// The time at which this leader first tried to transfer leadership in order to be removed.
     transfers_since: Option<Duration>,
 }
 
@@ -89,7 +89,8 @@ impl PeerActivity {
 
     /// Records that this member became leader.
     pub(super) fn become_leader(&mut self, now: Duration) {
-        (self.leads_since, self.last_removal_check) = (now, now);
+        self.leads_since = now;
+        self.last_removal_check = now;
         self.silent.clear();
         self.transfers_since = None;
     }
@@ -97,7 +98,8 @@ impl PeerActivity {
     /// Records a tick. Time that passed while this process was paused does not count as silence of the others.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         if now.saturating_sub(self.last_tick) > gap_max {
-            (self.leads_since, self.last_removal_check) = (now, now);
+            self.leads_since = now;
+            self.last_removal_check = now;
         }
         self.last_tick = now;
     }
@@ -111,10 +113,12 @@ impl Core {
         if !self.leads() {
             return;
         }
+
         self.record_learners(now);
         self.log_silent_members(now);
         self.watch_full_quorum(now);
         self.promote_learners(now);
+
         if now.saturating_sub(self.peer_activity.last_removal_check) >= REMOVAL_CHECK_EVERY {
             self.peer_activity.last_removal_check = now;
             self.remove_one_member(now);
@@ -132,6 +136,7 @@ impl Core {
         let limit = 2 * self.settings.election_timeout();
         let configuration = self.applier.configuration();
         let ids = configuration.voters.iter().chain(&configuration.learners);
+
         let mut changed = Vec::new();
         for id in ids.filter_map(|id| MemberId::new(*id)) {
             let activity = &self.peer_activity;
@@ -142,6 +147,7 @@ impl Core {
                 changed.push((id, is_silent, silence));
             }
         }
+
         for (id, is_silent, silence) in changed {
             let name = self.applier.member(id).map(|member| member.name);
             let name = name.unwrap_or_default();
@@ -156,7 +162,7 @@ impl Core {
         }
     }
 
-    /// Makes learners that have caught up voters, except those that wait for an operator.
+    /// Queues the promotion of learners that have caught up, except those that only an operator may promote.
     fn promote_learners(&mut self, now: Duration) {
         let is_due = |id: &MemberId| {
             let is_held = |store: &Store| store.stays_learner(*id) && store.permit(*id).is_none();
@@ -168,16 +174,19 @@ impl Core {
         let learners = self.applier.configuration().learners.iter();
         let learners = learners.filter_map(|id| MemberId::new(*id));
         let due: Vec<MemberId> = learners.filter(is_due).collect();
+
         let voters = self.applier.configuration().voters.len();
-        // A forming cluster that loses one of its first two voters would lose its leader, and could admit nobody.
+        // In a forming cluster, wait until a majority of the initial voters can vote. With fewer, one failure could leave the
+        // cluster without a leader, and unable to admit the rest.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
-            let all = voters + store.missing_voters().count();
-            store.is_forming() && voters + ready < majority(all)
+            let expected = voters + store.missing_voters().count();
+            store.is_forming() && voters + ready < majority(expected)
         });
         if is_early {
             return;
         }
+
         for id in due {
             self.changes.add(ClusterChange::Promote(id), None, now);
         }
@@ -189,21 +198,24 @@ impl Core {
         let (committed, last) = (raft.raft_log.committed, raft.raft_log.last_index());
         raft.prs().get(id.get()).is_some_and(|progress| {
             let is_near = progress.matched + self.settings.learner_lag_max >= committed;
-            // While nothing is written, one that has everything may stay in another state.
+            // Accept a complete log in any state, because an idle follower may never enter `Replicate`.
             is_near && (progress.state == ProgressState::Replicate || progress.matched == last)
         })
     }
 
-    /// Removes a member that was silent for too long, or one of too many, unless that is left to operators.
+    /// Queues the removal of one member that is silent for too long or exceeds `activeSize`. Does nothing in a cluster formed
+    /// from etcd 3's options or data.
     fn remove_one_member(&mut self, now: Duration) {
         if self.applier.with_store(Store::is_etcd3) {
             return;
         }
+
         let settings: Settings = self.applier.with_store(change::read_settings);
         let mut liveness = self.liveness(now);
-        // As a standby it would come back as a voter.
+        // Exempt learners that an operator added: once removed, they would become standbys and rejoin as voters.
         self.applier
             .with_store(|store| liveness.learners.retain(|id| !store.stays_learner(*id)));
+
         let silent = liveness.find_silent_member(&settings);
         let (id, reason) = match (silent, liveness.find_surplus_member(&settings)) {
             (Some(id), _) if liveness.learners.contains(&id) => {
@@ -215,6 +227,7 @@ impl Core {
             (None, Some(id)) => (id, "more members than activeSize"),
             (None, None) => return,
         };
+
         let name = self.applier.member(id).map(|member| member.name);
         info!(%id, name = name.unwrap_or_default(), reason, "removing member");
         self.changes.add(ClusterChange::Remove(id), None, now);
@@ -237,22 +250,24 @@ impl Core {
             let _ = response.send(Err(ChangeError::NotInSync.into()));
         } else {
             self.changes.add(change, Some(response), now);
-            // The responses to this heartbeat show which members are reachable.
+            // Send a heartbeat now, because the change depends on which members are reachable.
             self.raft.ping();
         }
     }
 
     /// Proposes the next change of the membership, unless one is in progress.
     pub(super) fn propose_change(&mut self, now: Duration) {
-        // The raft crate drops proposals while leadership is being transferred.
+        // Also wait during a leadership transfer, because the raft crate would drop the proposal.
         if !self.leads() || self.changes.are_idle() || self.raft.raft.lead_transferee.is_some() {
             return;
         }
-        // The inherited log may hold a change, such as a removal, that the plan has to see.
+
+        // Wait until the entries of earlier terms are applied, because they may change the membership too.
         if !self.raft.raft.apply_to_current_term() {
             return;
         }
-        // One may have been added since the last tick.
+
+        // Refresh the learners, because one may have been added since the last tick.
         self.record_learners(now);
         let configuration = self.applier.configuration().clone();
         let liveness = self.liveness(now);
@@ -264,7 +279,8 @@ impl Core {
             Next::TransferLeadership => return self.transfer_leadership_to_leave(now),
             Next::Propose(proposal) => proposal,
         };
-        // Commands that came before it are proposed before it.
+
+        // Propose the queued commands first, to keep the order of arrival.
         self.propose(now);
         let id = self.writes.next_id();
         let command = match self.find_change_author(&proposal.change, now) {
@@ -272,6 +288,7 @@ impl Core {
             None => proposal.command.clone(),
         };
         let stamped = codec::entry(self.stamp(now), Some(id), &command);
+
         let proposed = if proposal.steps.is_empty() {
             self.raft.propose(Vec::new(), stamped.to_vec())
         } else {
@@ -279,6 +296,7 @@ impl Core {
             let change = member_changes::to_conf_change(&proposal.steps);
             self.raft.propose_conf_change(context, change)
         };
+
         let index = self.raft.raft.raft_log.last_index();
         self.changes.set_proposed(id, proposal, index);
         if let Err(error) = proposed {
@@ -287,7 +305,8 @@ impl Core {
         }
     }
 
-    /// Returns the author of a change: an operator, or else this leader. None below the cluster version that has authors.
+    /// Returns the author of a change: the operator, or else this leader. Returns `None` if the cluster version has no audit
+    /// log.
     fn find_change_author(&self, change: &ClusterChange, now: Duration) -> Option<Author> {
         self.applier
             .with_store(|store| store.check_audit_log().ok())?;
@@ -308,8 +327,8 @@ impl Core {
         }
     }
 
-    /// Records the peer URL that a member gave when it connected. It may connect before this member has applied the
-    /// entry or the snapshot that names it, and that may have an older address.
+    /// Records the peer URL that a member announced when it connected. The URL is kept even for an unknown member, because
+    /// the entry or snapshot that adds it may arrive later, with an older address.
     pub fn address_changed(&mut self, from: MemberId, peer_url: String) {
         let before = self
             .peer_activity
@@ -318,6 +337,7 @@ impl Core {
         let Some(member) = self.applier.member(from) else {
             return;
         };
+
         let is_new = *before.as_ref().unwrap_or(&member.peer_url) != peer_url;
         self.has_new_address |= is_new;
         if is_new && member.peer_url != peer_url {
@@ -338,10 +358,12 @@ impl Core {
             announced_urls,
             ..
         } = &mut self.peer_activity;
+
         let is_member = |id: &MemberId| members.iter().any(|member| member.id == *id);
         last_heard.retain(|id, _| is_member(id));
         self.applier
             .with_store(|store| announced_urls.retain(|id, _| !store.is_removed(*id)));
+
         for member in &mut members {
             if let Some(peer_url) = announced_urls.get(&member.id) {
                 member.peer_url.clone_from(peer_url);
@@ -356,16 +378,16 @@ impl Core {
         if self.removed {
             return true;
         }
+
         let is_new = self.removal_reports.insert(by);
         let voters = &self.applier.configuration().voters;
         let is_voter = |id: &&MemberId| voters.contains(&id.get());
-        let (members, reports) = (
-            voters.len(),
-            self.removal_reports.iter().filter(is_voter).count(),
-        );
+        let members = voters.len();
+        let reports = self.removal_reports.iter().filter(is_voter).count();
         self.removed = self.applied_index() == 0
             || self.log_removes_this_member()
             || is_removal_confirmed(members, reports);
+
         if self.removed {
             warn!(%by, "removed from the cluster");
         } else if is_new {
@@ -380,10 +402,10 @@ impl Core {
         self.removed
     }
 
-    /// Returns whether to accept the report of the voter `by` that this process is a copy of a member that runs elsewhere:
-    /// only if there has been no leader here for some time.
+    /// Returns whether to believe a report from `by` that this process duplicates a member running elsewhere. `by` must be a
+    /// voter, and this member must have been without a leader for some time.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // The status is older than the last messages: it may still name the leader that they ended.
+        // Check the published status too: while it still names a leader, `led_since` is not the start of a leaderless period.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader
@@ -412,8 +434,9 @@ impl Core {
         let ids = |ids: &[u64]| -> BTreeSet<_> {
             ids.iter().filter_map(|id| MemberId::new(*id)).collect()
         };
-        let [voters, learners] =
-            [&configuration.voters, &configuration.learners].map(|all| ids(all));
+        let voters = ids(&configuration.voters);
+        let learners = ids(&configuration.learners);
+
         let since_contact = |id: &MemberId| {
             let contact = self.peer_activity.last_contact(*id)?;
             Some((*id, now.saturating_sub(contact)))

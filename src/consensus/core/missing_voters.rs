@@ -1,8 +1,9 @@
 //! The quorum of a cluster whose initial voters have not all joined.
 //!
-//! Raft knows only those that have, and a majority of them may be a minority of all: the others could serve as a second cluster,
-//! or as etcd. So the leader confirms a read, and proposes a write, only after a majority of all has responded to a later
-//! heartbeat. Raft's own quorum still admits a missing host.
+//! Raft counts only the voters that have joined. Their majority may be a minority of all initial voters, and the rest could
+//! be serving as a second cluster, or still run etcd. So the leader confirms a read or proposes a write only after a majority
+//! of all initial voters, the *full quorum*, has responded to a later heartbeat. Raft's own quorum suffices to admit a
+//! missing host.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -16,35 +17,36 @@ use crate::cluster::quorum::majority;
 use crate::consensus::message::{Forwarded, RaftMessage};
 use crate::store::Store;
 
-/// The leader's state while it needs more voters than Raft does.
+/// The leader's state while requests need a larger quorum than Raft's, because initial voters have not joined.
 #[derive(Default)]
 pub(super) struct FullQuorum {
     /// Whether too few voters have been heard from recently.
     pub(super) is_lost: bool,
-    /// Whether leases could not be renewed in this term. The next one gives each its full TTL.
+    /// Whether a lost quorum prevented lease renewals in this term. A new term resets each lease to its full TTL.
     needs_new_term: bool,
-    /// The voters that have responded to each pending query.
+    /// The voters that have responded to each pending read-index query, by its context.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The writes that wait for a query, by the number of their batch.
+    /// The numbered batches of writes that wait for a read-index query to confirm the quorum.
     held: VecDeque<(u64, Vec<Forwarded>)>,
     last_batch: u64,
 }
 
 impl Core {
-    /// Returns the majority of the voters and the missing ones; none if that is Raft's own quorum.
+    /// Returns the quorum size when initial voters that have not joined count too, or `None` if it equals Raft's quorum.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
         Some(majority(voters + missing)).filter(|size| *size > majority(voters))
     }
 
-    /// Returns whether a query could get enough responses.
+    /// Returns whether enough voters exist and respond to confirm a read-index query.
     pub(super) fn may_reach_full_quorum(&self) -> bool {
         let voters = self.applier.configuration().voters.len();
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
     }
 
-    /// Returns whether this leader may let keys and leases expire: enough voters have responded since it leads.
+    /// Returns whether keys and leases may expire. While initial voters are missing, a majority of all voters must have
+    /// responded to this leader.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);
@@ -54,6 +56,7 @@ impl Core {
             });
             heard.count() + 1 >= size
         };
+
         !self.full_quorum.needs_new_term && self.full_quorum_size().is_none_or(has_responded)
     }
 
@@ -67,13 +70,15 @@ impl Core {
             voters.filter(|id| liveness.may_be_alive(**id)).count() < size
         });
         self.metrics.set_quorum_lost(is_lost, now);
+
         if is_lost {
             self.full_quorum.needs_new_term =
                 (self.applier).with_store(|store| store.leases().count() > 0);
         } else if self.full_quorum.needs_new_term {
-            // Repeated until it succeeds, which resets this state.
+            // Force a new term to extend the leases. Each tick retries until the transfer succeeds and resets this state.
             self.transfer_leadership();
         }
+
         if std::mem::replace(&mut self.full_quorum.is_lost, is_lost) == is_lost {
             return;
         }
@@ -90,11 +95,12 @@ impl Core {
         }
     }
 
-    /// Holds writes until the next query is confirmed.
+    /// Holds writes back until the next read-index query confirms the quorum.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));
         }
+
         let quorum = &mut self.full_quorum;
         quorum.last_batch += 1;
         quorum.held.push_back((quorum.last_batch, batch));
@@ -102,7 +108,7 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Queues the writes that were held up to the batch in `context`.
+    /// Queues the held writes for proposal, up to the batch whose number is encoded in `context`.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;
@@ -111,24 +117,29 @@ impl Core {
         self.queue_commands(released, now);
     }
 
-    /// Hides the query in a response to a heartbeat from the raft crate, until enough voters have responded to it.
+    /// Counts a heartbeat response towards the full quorum. Until that is reached, strips the response's read-index context,
+    /// so that the raft crate does not confirm the read.
     pub(super) fn count_response(&mut self, from: MemberId, response: &mut RaftMessage) {
         let Some(size) = self.full_quorum_size() else {
             return;
         };
+
         let context = std::mem::take(&mut response.context);
         let is_voter = self.applier.configuration().voters.contains(&from.get());
         if !is_voter || response.term != self.term() {
             return;
         }
-        let (queries, responses) = (
-            &mut self.raft.raft.read_only,
-            &mut self.full_quorum.responses,
-        );
+
+        let queries = &mut self.raft.raft.read_only;
+        let responses = &mut self.full_quorum.responses;
         responses.entry(context.clone()).or_default().insert(from);
         responses.retain(|context, _| queries.pending_read_index.contains_key(&context[..]));
-        // The leader is one of them.
-        if let Some(voters) = responses.get(&context).filter(|all| all.len() + 1 >= size) {
+
+        // Add one for the leader, which does not respond to itself.
+        if let Some(voters) = responses
+            .get(&context)
+            .filter(|voters| voters.len() + 1 >= size)
+        {
             for voter in voters {
                 queries.recv_ack(voter.get(), &context);
             }

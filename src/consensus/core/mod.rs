@@ -1,7 +1,7 @@
-//! One member's part in the cluster: the raft node, the writing side of the store, and the pending requests.
+//! The consensus state machine of one member: the raft node, the writing side of the store, and the pending requests.
 //!
-//! No IO, no clock, no thread: inputs go in with the time of their arrival, [`Work`] comes out. The driver
-//! runs the core on real disks and sockets, the simulation on simulated ones.
+//! This module does no I/O. Inputs go in with their arrival time, and [`Work`] comes out. The driver runs the core on real
+//! disks and sockets, and the simulation on simulated ones.
 
 mod alarms;
 pub(super) mod apply;
@@ -61,7 +61,7 @@ use snapshot_schedule::{SnapshotSchedule, total_bytes};
 
 pub use work::{Recovered, WalWrite, Work};
 
-/// One member's part in the cluster.
+/// The consensus state machine of one member. It turns inputs into [`Work`] for the driver.
 pub struct Core {
     settings: Settings,
     raft: RawNode<RaftLog>,
@@ -86,18 +86,17 @@ pub struct Core {
     pipeline: pipeline::Pipeline,
     /// The commit index sent to each follower, if this member leads.
     commit_notifier: commit_notifier::CommitNotifier,
-    /// Messages that do not come from the raft crate, for the next work.
+    /// Messages to send with the next [`Work`], besides those of the next `Ready`.
     outgoing: Vec<Message>,
     /// A snapshot from the leader, until the raft crate accepts it.
     received: Option<(SnapshotMeta, Store)>,
-    /// The number of the `Ready` with the snapshot being installed, and the snapshot's index: applied once
-    /// that `Ready` is on disk.
+    /// The `Ready` number and log index of the snapshot being installed. It counts as applied once that `Ready` is on disk.
     installing: Option<(u64, u64)>,
-    /// The stamp of the last proposed expiry or clock reading, until it is applied.
+    /// The timestamp of the last proposed expiry or clock entry, until that entry is applied.
     clock_proposed: Option<ClusterTime>,
-    /// The stamp of the last proposed maintenance of the v3 state, until it is applied.
+    /// The timestamp of the last proposed v3 maintenance entry, until that entry is applied.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision when that was proposed; none after a pause in the maintenance.
+    /// The v3 revision at which maintenance was last proposed; `None` once no maintenance is due.
     maintained_revision: Option<Revision>,
     /// Whether a retention is configured for old v3 versions.
     keeps_history: bool,
@@ -105,19 +104,19 @@ pub struct Core {
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
     full_quorum: missing_voters::FullQuorum,
-    /// Whether a member's peer URL changed; for the next work.
+    /// Whether a member's peer URL has changed, which the next [`Work`] must report.
     has_new_address: bool,
     /// The number of the `Ready` that makes the last membership change durable on this disk.
     membership_ready: Option<u64>,
-    /// The ids of all removed members, for the next work.
+    /// The ids of all removed members, if the next [`Work`] must report them.
     removed_ids: Option<Vec<MemberId>>,
-    /// Whether this member is one of them.
+    /// Whether this member's own removal from the cluster is confirmed.
     removed: bool,
-    /// The members that say so.
+    /// The peers that have reported this member's removal.
     removal_reports: BTreeSet<MemberId>,
     /// Whether a leader tried to replace an entry that is committed here.
     has_conflict: bool,
-    /// The last impossible message that was dropped.
+    /// The sender and defect of the last invalid message, so that repeats are not logged.
     last_refused: Option<(MemberId, InvalidMessage)>,
     raft_status: RaftStatus,
     metrics: Arc<Metrics>,
@@ -144,6 +143,7 @@ impl Core {
             entries,
             is_end_incomplete,
         } = recovered;
+
         let clock = time::recover_clock(read(&applied).store.clock(), &snapshot, &entries, now);
         let applied_index = snapshot.index;
         let configuration = snapshot.configuration.clone();
@@ -151,11 +151,13 @@ impl Core {
         let logger = super::adapter::raft_logger::logger();
         let raft = RawNode::new(&settings.to_raft_config(applied_index), log, &logger)
             .map_err(StartError::Raft)?;
+
         let removed_ids = read(&applied).store.removed_ids().collect();
         let metrics = read(&applied).metrics.clone();
         let subscriptions = Subscriptions::new(watch_tasks, metrics.clone());
         let raft_status = read(&applied).raft_status;
         let store_bytes = total_bytes(&read(&applied).store);
+
         let mut core = Self {
             ticked_until: now,
             clock,
@@ -204,6 +206,7 @@ impl Core {
             raft,
             settings,
         };
+
         if is_end_incomplete {
             core.abstain_for_now(now);
         }
@@ -221,7 +224,7 @@ impl Core {
                 since,
                 response,
             } => {
-                // The client may have disconnected; dropping the response ends the watch.
+                // Ignore a disconnected client: dropping the response ends the watch.
                 let _ = response.send(self.applier.watch(interest, stream, since));
             }
             DriverRequest::WatchTask(WatchTask::Remove(id)) => self.applier.unwatch(&id),
@@ -240,14 +243,17 @@ impl Core {
 
     /// Handles a message from another member. A snapshot message goes to [`Core::snapshot_received`] instead.
     pub fn step(&mut self, message: Message, now: Duration) {
-        let (from, to) = (message.from.get(), message.to.get());
+        let from = message.from.get();
+        let to = message.to.get();
         if message.to != self.settings.member {
             warn!(from = %message.from, to = %message.to, "message for another member dropped");
             return;
         }
+
         if self.applier.configuration().contains(from) {
             self.peer_activity.record_message(message.from, now);
         }
+
         match message.body {
             Body::Raft(mut raft) => {
                 if let Err(impossible) = message_check::check(&raft, self.log_state()) {
@@ -260,16 +266,18 @@ impl Core {
                 if !self.may_see_vote_request(message.from, &raft) {
                     return;
                 }
+
                 self.pass_time_before(raft.kind, now);
                 let is_vote = matches!(
                     raft.kind,
                     RaftKind::VoteResponse | RaftKind::PreVoteResponse
                 );
-                // The raft crate would stop the process: a member asks for votes when its log is on disk.
+                // Ignore votes until the log is synced, because the raft crate panics if it wins with unsynced entries.
                 if is_vote && !self.is_log_on_disk() {
                     debug!(from = %message.from, "vote ignored, the log is not on disk");
                     return;
                 }
+
                 let reading = time::reading_in(&raft);
                 if raft.kind == RaftKind::TransferLeader && !self.leads() {
                     debug!(from = %message.from, "request to transfer leadership ignored by a follower");
@@ -279,16 +287,19 @@ impl Core {
                     debug!(from = %message.from, "request to campaign ignored, the disk is behind");
                     return;
                 }
+
                 if raft.kind == RaftKind::ReadIndex {
                     return self.take_query(message.from, &mut raft);
                 }
                 if raft.kind == RaftKind::HeartbeatResponse && self.leads() {
                     self.count_response(message.from, &mut raft);
                 }
+
                 if !self.has_space_for_entries(&raft) {
                     debug!(from = %message.from, "entries dropped, the disk is full");
                     return;
                 }
+
                 if raft.kind == RaftKind::Heartbeat && raft.term >= self.term() {
                     self.metrics.set_quorum_lost(raft.reject, now);
                 }
@@ -306,7 +317,7 @@ impl Core {
                     Err(impossible) => self.refuse_message(message.from, impossible),
                 }
             }
-            // The sender sends them to the new leader.
+            // Drop the commands, because this member does not lead. The sender retries with the new leader.
             Body::Forward(_) => {}
             Body::StoreHash { index, hash } => {
                 let members = self.count_members();
@@ -325,7 +336,7 @@ impl Core {
         }
     }
 
-    /// Drops a message that no member sends; it may come again with every heartbeat, and is logged once.
+    /// Records that an invalid message was dropped. Repeats are not logged, because they may come with every heartbeat.
     fn refuse_message(&mut self, from: MemberId, reason: InvalidMessage) {
         self.has_conflict |= reason == InvalidMessage::ReplacesCommitted;
         self.raft_status.diverged |= self.has_conflict;
@@ -342,7 +353,8 @@ impl Core {
         {
             let meta = meta.clone();
             self.step(message, now);
-            // A late copy of an older snapshot must not replace the one that is about to be installed.
+
+            // Keep the store only if Raft accepted this snapshot, so that a delayed older one cannot replace the pending one.
             let pending = self.raft.raft.raft_log.unstable_snapshot().as_ref();
             if pending.is_some_and(|snapshot| snapshot.get_metadata().index == meta.index) {
                 self.received = Some((meta, store));
@@ -356,14 +368,16 @@ impl Core {
         if let Some((reached, messages)) = self.pending_readies.take_persisted(number) {
             self.raft.on_persist_ready(reached);
             self.outgoing.extend(messages);
-            if let Some((_, index)) = self.installing.take_if(|(ready, _)| *ready <= reached) {
+
+            if let Some((ready, index)) = self.installing
+                && ready <= reached
+            {
+                self.installing = None;
                 self.raft.advance_apply_to(index);
             }
-            if self
-                .membership_ready
-                .take_if(|ready| *ready <= reached)
-                .is_some()
-            {
+
+            if self.membership_ready.is_some_and(|ready| ready <= reached) {
+                self.membership_ready = None;
                 self.removed_ids = Some(
                     self.applier
                         .with_store(|store| store.removed_ids().collect()),
@@ -377,7 +391,7 @@ impl Core {
         self.wall_clock = Some(at_origin);
     }
 
-    /// Does what is due once per [`Settings::heartbeat`]; a leader sends a heartbeat.
+    /// Runs the periodic work: heartbeats, timeouts, alarms, membership and expiry. Call it once per [`Settings::heartbeat`].
     pub fn tick(&mut self, now: Duration) {
         let followers = if self.leads() {
             self.raft.raft.prs().iter().len().saturating_sub(1)
@@ -386,14 +400,17 @@ impl Core {
         };
         self.metrics
             .record_tick(followers, self.settings.heartbeat, now);
+
         self.tick_raft(now);
         self.watch_disk(now);
         self.report_missing_entries(now);
         self.maintain_alarms(now);
+
         let expired = self.writes.expire(now, self.raft_status.disk);
         self.metrics.failed_writes.add(expired);
         self.tick_reads(now);
         self.forward_retries(now);
+
         self.maintain_members(now);
         if self.leads() && self.may_expire(now) {
             self.propose_clock(now);
@@ -417,16 +434,16 @@ impl Core {
         log.persisted >= log.last_index()
     }
 
-    /// Records that a message to this member could not be delivered.
+    /// Records that a message to `member` could not be delivered.
     pub fn unreachable(&mut self, member: MemberId) {
         self.raft.report_unreachable(member.get());
         if self.raft.raft.lead_transferee == Some(member.get()) {
-            // Writes are dropped during a transfer, and no other voter can be tried.
+            // Abort the transfer, because it blocks writes and a transfer to another voter until it times out.
             self.raft.raft.abort_leader_transfer();
         }
     }
 
-    /// Records that the snapshot sent to this member is durable there (`ok`), or that the transfer failed.
+    /// Records whether the snapshot sent to `member` was stored there durably.
     pub fn snapshot_sent(&mut self, member: MemberId, ok: bool) {
         let status = if ok {
             SnapshotStatus::Finish
@@ -442,18 +459,19 @@ impl Core {
         let Some(bytes) = bytes else {
             self.snapshots.record_failed();
             if self.snapshots.is_stuck() {
-                // The next leader writes it on another disk.
+                // Transfer leadership, so that a member with a working disk writes the snapshot that a follower needs.
                 self.transfer_leadership();
             }
             return;
         };
+
         match meta.index.cmp(&self.raft.store().snapshot_meta().index) {
             Ordering::Greater => {
                 self.raft.mut_store().compact(meta.clone());
                 self.snapshots.record_written(meta, bytes);
             }
             Ordering::Equal => self.snapshots.record_rewritten(bytes),
-            // A newer snapshot from the leader was installed meanwhile.
+            // Discard the result, because a newer snapshot from the leader was installed meanwhile.
             Ordering::Less => self.snapshots.record_outdated(),
         }
     }
@@ -470,6 +488,7 @@ impl Core {
         let members = self.count_members();
         let agreement = self.hashes.add_own(index, hash, members);
         self.record_agreement(agreement);
+
         let from = self.settings.member;
         for member in self
             .applier
@@ -490,8 +509,8 @@ impl Core {
         configuration.voters.len() + configuration.learners.len()
     }
 
-    /// Publishes the verdict. Only a member that differs from the majority is damaged; without a majority all count as
-    /// diverged.
+    /// Publishes the result of a hash comparison. A member is replaced only if it differs from a majority; without a
+    /// majority, all count as diverged.
     fn record_agreement(&mut self, agreement: Agreement) {
         self.raft_status.diverged = agreement != Agreement::Same || self.has_conflict;
         if agreement == Agreement::Damaged && !self.raft_status.outvoted {
@@ -523,11 +542,14 @@ impl Core {
 
     /// Publishes a change of term, leader or role, and sends all pending writes again.
     fn follow_leader(&mut self, now: Duration) {
-        let (term, leader, role) = (self.term(), self.leader(), role(self.raft.raft.state));
+        let term = self.term();
+        let leader = self.leader();
+        let role = role(self.raft.raft.state);
         let before = self.raft_status;
         if (before.term, before.leader, before.role) == (term, leader, role) {
             return;
         }
+
         if before.leader != leader {
             self.raft_status.led_since = now;
             self.metrics.leader_changes.add(u64::from(leader.is_some()));
@@ -539,12 +561,14 @@ impl Core {
                 None => warn!(term, "no leader"),
             }
         }
+
         self.raft_status = RaftStatus {
             term,
             leader,
             role,
             ..self.raft_status
         };
+
         if before.role == Role::Leader {
             let leader = leader.and_then(|id| self.applier.member(id));
             self.changes.refuse_all(leader.as_ref());
@@ -558,7 +582,9 @@ impl Core {
             self.clock.lead(term);
             self.peer_activity.become_leader(now);
         }
-        (self.clock_proposed, self.maintenance_proposed) = (None, None);
+
+        self.clock_proposed = None;
+        self.maintenance_proposed = None;
         self.maintained_revision = None;
         self.forward_retries(now);
     }

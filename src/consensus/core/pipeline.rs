@@ -9,18 +9,19 @@ use crate::consensus::settings::APPENDS_IN_FLIGHT_MIN;
 /// Maximum number of unacknowledged appends to a follower that keeps up.
 const WINDOW_APPENDS: usize = 512;
 
-/// Maximum size of those appends, in bytes. The raft crate limits only their number.
+/// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// Batch size from which a saturated leader lingers: the clients of that batch are about to write again, so the next batch
-/// waits for as many entries.
+/// Minimum batch size at which a saturated leader delays the next batch until it is as large, because the same clients are
+/// likely to write again.
 const LINGER_ENTRIES: usize = 8;
 
-/// Time from one batch to the end of lingering, in commit latencies.
+/// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
 const LINGER_FACTOR: u32 = 3;
 
-/// Bounds of that time.
+/// Lower bound on the time for which a batch may wait for more entries.
 const LINGER_MIN: Duration = Duration::from_millis(2);
+/// Upper bound on the time for which a batch may wait for more entries.
 const LINGER_MAX: Duration = Duration::from_millis(15);
 
 /// The recent batches of this leader.
@@ -54,7 +55,7 @@ impl Pipeline {
         self.batches.push_back(batch);
     }
 
-    /// Records the commit index.
+    /// Records the commit index, and measures the latency of the newest batch that it commits.
     pub(super) fn record_commit(&mut self, committed: u64, now: Duration) {
         let before = std::mem::replace(&mut self.committed, committed);
         if committed > before
@@ -75,7 +76,8 @@ impl Pipeline {
             .is_some_and(|batch| batch.proposed_at > time)
     }
 
-    /// Returns until when `queued` entries wait for more. The leader's log is on disk up to `persisted`.
+    /// Returns the time until which to delay the `queued` entries for batching, or `None` to propose them now. `persisted` is
+    /// the last synced index of the leader's log.
     pub(super) fn holds_until(
         &self,
         queued: usize,
@@ -84,9 +86,12 @@ impl Pipeline {
     ) -> Option<Duration> {
         let last = self.batches.back()?;
         let expects_more = last.entries >= LINGER_ENTRIES && queued < last.entries;
+
         let hold = if last.last_index <= self.committed {
-            let linger = (self.latency * LINGER_FACTOR).clamp(LINGER_MIN, LINGER_MAX);
-            (expects_more && round_trip.is_saturated(self.latency)).then_some(linger)?
+            if !expects_more || !round_trip.is_saturated(self.latency) {
+                return None;
+            }
+            (self.latency * LINGER_FACTOR).clamp(LINGER_MIN, LINGER_MAX)
         } else if last.last_index > persisted {
             HOLD_MAX
         } else {

@@ -47,6 +47,7 @@ impl Core {
         if commands.is_empty() {
             return;
         }
+
         if self.leads() {
             self.propose_commands(commands, now);
         } else if let Some(to) = self.leader() {
@@ -74,10 +75,11 @@ impl Core {
         if !self.leads() {
             return;
         }
+
         let stamp = self.stamp(now);
         for Forwarded { id, command } in commands {
             if !self.has_space_to_propose(&command) {
-                // Another leader may accept it.
+                // Keep the write for a retry, because the next leader may have space for it.
                 self.writes.mark_unsent([id]);
                 continue;
             }
@@ -93,7 +95,7 @@ impl Core {
         self.proposals.push((id, entry));
     }
 
-    /// Returns until when the queued entries wait for more; `None` if they do not.
+    /// Returns the time until which the queued entries are delayed for batching, or `None` if they are not delayed.
     pub(super) fn proposals_wait_until(&self) -> Option<Duration> {
         if self.proposals.is_empty() || self.raft.raft.prs().is_singleton() {
             return None;
@@ -103,7 +105,7 @@ impl Core {
             .holds_until(self.proposals.len(), persisted, self.reads.round_trip())
     }
 
-    /// Proposes the queued entries, unless they wait.
+    /// Proposes the queued entries, unless they are still delayed for batching.
     pub(super) fn propose_due(&mut self, now: Duration) {
         self.pipeline
             .record_commit(self.raft.raft.raft_log.committed, now);
@@ -117,6 +119,7 @@ impl Core {
         if self.proposals.is_empty() {
             return;
         }
+
         let (ids, entries): (Vec<_>, Vec<_>) = self.proposals.drain(..).unzip();
         let bytes = entries.iter().map(|entry| entry.data.len()).sum();
         let mut message = eraftpb::Message {
@@ -125,12 +128,15 @@ impl Core {
         };
         message.set_msg_type(MessageType::MsgPropose);
         message.set_entries(entries.into());
+
         if let Err(error) = self.raft.raft.step(message) {
             debug!(%error, "proposals dropped by raft");
             self.writes.mark_unsent(ids.into_iter().flatten());
-            (self.clock_proposed, self.maintenance_proposed) = (None, None);
+            self.clock_proposed = None;
+            self.maintenance_proposed = None;
             return;
         }
+
         let last = self.raft.raft.raft_log.last_index();
         self.pipeline.push(Batch {
             last_index: last,
@@ -139,6 +145,7 @@ impl Core {
             proposed_at: now,
         });
         self.resize_windows();
+
         let me = self.settings.member;
         for id in ids.into_iter().flatten().filter(|id| id.member != me) {
             self.commit_notifier.awaits(id.member.get(), last);
@@ -158,46 +165,52 @@ impl Core {
         if !self.has_log_space(0) {
             return;
         }
-        // An expiry that was already proposed covers all deadlines up to its stamp. Later deadlines do not
-        // wait for it to be applied: at a leader with a stalled disk that takes long.
+
+        // Skip the deadlines that a proposed expiry already covers. Do not wait for it to be applied before handling later
+        // deadlines, because that takes long if the leader's disk is stalled.
         let proposed = self.clock_proposed;
-        let (any, next, written, zero) = self.applier.with_store(|store| {
+        let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
             let next = proposed.map_or(first, |stamp| store.next_deadline_after(stamp));
-            let any = first.is_some() || store.leases().count() > 0;
-            (any, next, store.clock(), store.wall_clock_zero())
+            let has_deadlines = first.is_some() || store.leases().count() > 0;
+            (has_deadlines, next, store.clock(), store.wall_clock_zero())
         });
+
         let reading = self.stamp(now);
-        let long_ago = reading.since(written) >= self.settings.clock_written_every;
+        let is_clock_stale = reading.since(written) >= self.settings.clock_written_every;
         let command = if next.is_some_and(|deadline| deadline <= reading) {
             Command::Expire
-        } else if !any || proposed.is_some() {
+        } else if !has_deadlines || proposed.is_some() {
             return;
         } else if let Some(zero) = self.wall_clock_zero(reading, now, zero) {
             Command::SetWallClock { zero }
-        } else if long_ago {
+        } else if is_clock_stale {
             Command::Tick
         } else {
             return;
         };
+
         self.clock_proposed = Some(reading);
         self.queue(reading, None, &codec::encode_command(&command));
     }
 
-    /// Queues steps of the v3 state's maintenance if they are due, and the last ones are applied.
+    /// Queues v3 compaction and maintenance steps, if they are due and the previous steps have been applied.
     pub(super) fn propose_maintenance(&mut self, now: Duration) {
         if self.maintenance_proposed.is_some() || !self.has_log_space(0) {
             return;
         }
-        let (term, reading) = (self.term(), self.stamp(now));
+
+        let term = self.term();
+        let reading = self.stamp(now);
         let compaction = self.choose_compaction(reading).map(Operation::Compact);
-        // The step after a compaction begins to free its versions.
+        // Always follow a compaction with a maintenance step, which starts to free the compacted versions.
         let is_due = compaction.is_some()
             || (self.applier).with_store(|store| store.needs_maintenance(term, reading));
         if !is_due {
             self.maintained_revision = None;
             return;
         }
+
         let steps = std::iter::repeat_n(Operation::Maintain, self.count_steps());
         for operation in compaction.into_iter().chain(steps) {
             self.maintenance_proposed = Some(reading);
@@ -209,7 +222,8 @@ impl Core {
         }
     }
 
-    /// Returns the wall time at which the cluster's clock read zero, if that is not what the store has.
+    /// Returns the wall time at which the cluster's clock read zero, if `stored` is off by more than
+    /// [`WALL_CLOCK_ERROR_MAX`].
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,
@@ -221,6 +235,7 @@ impl Core {
             .as_nanos()
             .checked_add(u64::try_from(now.as_nanos()).ok()?)?;
         let zero = wall.checked_sub(reading.as_nanos())?;
+
         let error = Duration::from_nanos(zero.abs_diff(stored.as_nanos()));
         (error > WALL_CLOCK_ERROR_MAX).then_some(WallTime::from_nanos(zero))
     }

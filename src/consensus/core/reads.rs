@@ -12,7 +12,7 @@ use crate::consensus::message::{Body, Message, RaftMessage};
 use crate::consensus::response::Refused;
 
 impl Core {
-    /// Starts a query if one is due.
+    /// Starts a read-index query if one is due.
     pub(super) fn query_commit(&mut self, now: Duration) {
         let term = self.term();
         if self.query_due_at().is_some()
@@ -27,7 +27,7 @@ impl Core {
         }
     }
 
-    /// Returns when the next query is due; `None` if none is needed, or it could get no response.
+    /// Returns when the next read-index query is due, or `None` if no query is needed or none could succeed now.
     pub(super) fn query_due_at(&self) -> Option<Duration> {
         let due = self.reads.query_due_at(self.term())?;
         let can_query = if self.leads() {
@@ -50,6 +50,7 @@ impl Core {
             Some(_) => self.metrics.slow_reads.add(expired),
             None => self.metrics.leaderless_reads.add(expired),
         }
+
         if self
             .pipeline
             .is_active_since(now.saturating_sub(self.settings.heartbeat))
@@ -58,15 +59,16 @@ impl Core {
         }
     }
 
-    /// Responds to a follower's query at the leader, or lets it share the leader's next one.
+    /// Handles a follower's read-index query: responds at once if that is safe, or else adds it to the leader's next query.
     ///
-    /// A query says that its sender knows no later term: no other leader was elected by then with its vote. If the sender and
-    /// this member are a majority of the voters, none was elected at all, and nobody else has to be asked.
+    /// A query proves that its sender has not voted in a later term. If the sender and this leader form a majority, no later
+    /// leader can exist, so no other voter has to be asked.
     pub(super) fn take_query(&mut self, from: MemberId, message: &mut RaftMessage) {
-        // The sender asks again when it has a new leader.
+        // Drop a query meant for another leader or term. The sender retries once it knows the new leader.
         if !self.leads() || message.term != self.term() {
             return;
         }
+
         if let Some(entry) = message.entries.pop() {
             if self.knows_commit() && self.is_majority_with(from) {
                 self.respond_to_query(from, self.raft.raft.raft_log.committed, entry.data)
@@ -76,12 +78,12 @@ impl Core {
         }
     }
 
-    /// Releases the reads that waited for this response, and passes it on to the followers whose queries shared it.
+    /// Confirms the local reads, held writes and follower queries that waited for this read-index response.
     pub(super) fn confirm_query(&mut self, state: &ReadState, now: Duration) {
-        let receiver = self
+        let requesters = self
             .reads
             .confirm(&state.request_ctx, state.index, self.term(), now);
-        for (to, context) in receiver {
+        for (to, context) in requesters {
             if to == self.settings.member {
                 self.release_writes(&context, now);
             } else {
@@ -96,12 +98,13 @@ impl Core {
         self.send_raft(to, response);
     }
 
-    /// Returns whether this leader's commit index is current: not before it has committed an entry of its term.
+    /// Returns whether this leader has committed an entry of its own term, which makes its commit index current.
     fn knows_commit(&self) -> bool {
         self.raft.raft.commit_to_current_term()
     }
 
-    /// Returns whether this member may name its term in a message: it would forget one that is not on its disk.
+    /// Returns whether the current term is durable. Until then it must not appear in a message, because a crash would lose
+    /// it.
     fn is_term_on_disk(&self) -> bool {
         self.hard_state.term == self.term() && !self.pending_readies.has_vote()
     }

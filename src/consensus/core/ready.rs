@@ -1,4 +1,4 @@
-//! The work of a core, most of which comes from a `Ready` of the raft crate: messages to send, entries to write, entries to
+//! Production of the core's [`Work`], mostly from a `Ready` of the raft crate: messages to send, and entries to write and
 //! apply.
 
 use std::time::Duration;
@@ -25,6 +25,7 @@ impl Core {
         self.propose_due(now);
         self.notify_commit(now);
         self.query_commit(now);
+
         let mut work = Work::default();
         if self.raft.has_ready() {
             self.handle_ready(&mut work, now);
@@ -34,10 +35,11 @@ impl Core {
             && !self.is_commit_due()
             && !self.snapshots.is_due(self.applied_index(), now)
         {
-            // Last, so that the next query has left before the client threads take the CPU.
+            // Release reads last, so that the next query is sent before the woken client threads take the CPU.
             self.reads.release(self.applied_index());
             return None;
         }
+
         work.write = work.write.or_else(|| self.write_commit(now));
         work.snapshot = self.take_snapshot(now);
         if std::mem::take(&mut self.has_new_address) {
@@ -48,13 +50,13 @@ impl Core {
         Some(work)
     }
 
-    /// Sends the responses and events of the last work; the next [`Core::work`] does so at the latest. They wait until its
-    /// messages and writes are on their way, because the client threads that they wake compete for the CPU.
+    /// Sends the responses and events of the entries just applied. Call it after dispatching the work's messages and writes,
+    /// because the client threads that it wakes compete for the CPU. Otherwise the next [`Core::work`] calls it.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
 
-    /// Wakes the watches of v3 keys and of the records that the applied changes concern.
+    /// Wakes the watchers of the v3 keys and fleet records that the applied entries have changed.
     pub(in crate::consensus) fn wake_watches(&self, records: &tokio::sync::watch::Sender<u64>) {
         let revision = self.applier.with_store(|store| {
             self.applier.watches.advance(store);
@@ -68,12 +70,14 @@ impl Core {
         let mut ready = self.raft.ready();
         let number = ready.number();
         let mut batch = Batch::default();
+
         let mut has_vote = false;
         if let Some(state) = ready.hs() {
             let state = convert::from_raft_hard_state(state);
             has_vote = (state.term, state.vote) != (self.hard_state.term, self.hard_state.vote);
             self.hard_state = state;
         }
+
         if ready.snapshot().get_metadata().index != 0 {
             let meta = convert::from_raft_metadata(ready.snapshot().get_metadata());
             self.installing = Some((number, meta.index));
@@ -81,6 +85,7 @@ impl Core {
             batch.reset = Some(meta);
             work.members = Some(self.members_with_current_urls());
         }
+
         let committed = ready.take_committed_entries();
         let reads = ready.take_read_states();
         self.raft.mut_store().append(ready.entries());
@@ -91,14 +96,15 @@ impl Core {
             .collect();
         batch.compact = self.snapshots.take_note();
 
-        // A committed membership change must survive a crash, so that this member never counts a removed
-        // member again: its commit index is synced.
+        // Sync the commit index of a membership change, so that this member never counts a removed member again after a
+        // crash.
         let has_membership = committed.iter().any(is_membership) || batch.reset.is_some();
         if has_membership {
             self.membership_ready = Some(number);
         }
         let has_write = has_vote || has_membership || batch != Batch::default();
         batch.hard_state = Some(self.hard_state);
+
         let messages = (ready.take_messages(), ready.take_persisted_messages());
         let (at_once, later) = self.split_messages(messages, has_vote);
         work.messages = at_once;
@@ -108,6 +114,7 @@ impl Core {
             has_vote,
             messages: later,
         });
+
         if has_write {
             self.record_write(number, &batch, now);
             work.write = Some(WalWrite { number, batch });
@@ -116,6 +123,7 @@ impl Core {
         if !has_write {
             self.persisted(0);
         }
+
         self.apply(committed, work, now);
         for state in reads {
             self.confirm_query(&state, now);
@@ -132,7 +140,7 @@ impl Core {
         self.snapshots.take_due(&self.applier, term, now)
     }
 
-    /// Applies committed entries. The next work sends the responses to their writes.
+    /// Applies committed entries. The responses to their writes are buffered until [`Core::deliver`].
     fn apply(&mut self, committed: Vec<eraftpb::Entry>, work: &mut Work, now: Duration) {
         self.raft_status.clock = self.clock;
         let known = self.raft.raft.raft_log.committed;
@@ -141,6 +149,7 @@ impl Core {
             self.applier.publish(self.raft_status);
             return;
         }
+
         work.applied = committed.len();
         let outcome = self.applier.apply(
             committed,
@@ -151,12 +160,14 @@ impl Core {
         );
         self.raft.advance_apply_to(self.applier.applied_index());
         self.forget_entries();
+
         let (written, store_bytes) =
             (self.applier).with_store(|store| (store.clock(), total_bytes(store)));
         self.clock.advance_to(written, now);
         self.clock_proposed = self.clock_proposed.filter(|stamp| *stamp > written);
-        self.maintenance_proposed.take_if(|stamp| *stamp <= written);
+        self.maintenance_proposed = self.maintenance_proposed.filter(|stamp| *stamp > written);
         self.hasten_maintenance(now);
+
         if outcome.members_changed {
             work.members = Some(self.members_with_current_urls());
         }
@@ -166,10 +177,11 @@ impl Core {
         self.snapshots.add_applied(outcome.bytes, store_bytes);
     }
 
-    /// Drops the entries from memory that all members have. Only the leader knows what they have; another member keeps the last
-    /// ones, in case it leads next.
+    /// Frees applied entries that no member needs. The leader knows each follower's progress; any other member keeps a tail
+    /// of recent entries, in case it becomes leader.
     fn forget_entries(&mut self) {
-        let (applied, raft) = (self.applied_index(), &self.raft.raft);
+        let applied = self.applied_index();
+        let raft = &self.raft.raft;
         let unneeded = if self.leads() {
             let others = raft.prs().iter().filter(|(id, _)| **id != raft.id);
             let matched = others.map(|(_, progress)| progress.matched);
@@ -177,6 +189,7 @@ impl Core {
         } else {
             self.raft.store().before_trailing(applied)
         };
+
         self.raft.mut_store().forget(unneeded);
     }
 
@@ -186,12 +199,13 @@ impl Core {
             .received
             .take_if(|(received, _)| received.index == meta.index);
         let Some((_, store)) = received else {
-            // The raft crate only receives snapshots from `snapshot_received`.
+            // This cannot happen: only `snapshot_received` passes snapshots to the raft crate, and it keeps their store.
             panic!(
                 "raft accepted the snapshot {} before it was received",
                 meta.index
             );
         };
+
         info!(index = meta.index, "installed a snapshot from the leader");
         self.clock.follow(meta.term, store.clock(), now);
         self.clock.advance_to(store.clock(), now);
@@ -202,9 +216,9 @@ impl Core {
 
     /// Splits messages into those that may be sent at once, and those that wait until the `Ready` is on disk.
     ///
-    /// A leader's messages (`free`) are sent at once, and of the others (`persisted`) those that do not
-    /// depend on the log. While a change of term or vote is not on disk, nothing is sent: the only voter
-    /// leads at once, and learners must not see a term that it would start a second time after a crash.
+    /// A leader's messages (`free`) are sent at once. Of the others (`persisted`), only heartbeat responses are, because they
+    /// do not depend on the log. Nothing is sent while a change of term or vote is unsynced: a sole voter leads at once, and
+    /// learners must not see a term that it would reuse after a crash.
     fn split_messages(
         &mut self,
         (free, persisted): (Vec<eraftpb::Message>, Vec<eraftpb::Message>),
@@ -214,6 +228,7 @@ impl Core {
             let later = free.into_iter().chain(persisted).collect();
             return (Vec::new(), self.raft_messages(later));
         }
+
         let (later, independent): (Vec<_>, Vec<_>) = persisted
             .into_iter()
             .partition(|message| message.get_msg_type() != MessageType::MsgHeartbeatResponse);
@@ -237,6 +252,7 @@ impl Core {
     /// Adds the messages that do not come from the raft crate, and the clock's reading to heartbeats.
     fn add_outgoing(&mut self, work: &mut Work, now: Duration) {
         work.messages.append(&mut self.outgoing);
+
         let reading = self.clock.read(now);
         for message in &mut work.messages {
             if let Body::Raft(raft) = &mut message.body
@@ -245,7 +261,7 @@ impl Core {
                 raft.clock = Some(reading);
                 raft.reject = self.full_quorum.is_lost;
                 if raft.context.is_empty() {
-                    // Followers echo it, so that the statistics can match responses while several heartbeats are in flight.
+                    // Tag the heartbeat. Followers echo the tag, so the statistics can match each response to its heartbeat.
                     raft.context = reading.as_nanos().to_be_bytes().to_vec().into();
                 }
             }

@@ -1,4 +1,4 @@
-//! When this member takes a snapshot.
+//! The policy that decides when this member takes a snapshot.
 
 use std::time::Duration;
 
@@ -14,38 +14,38 @@ use crate::wal::SnapshotMeta;
 /// write-ahead log cannot be shortened.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// Log size that makes a snapshot due, as a multiple of the last snapshot's size, up to [`LOG_BYTES_MAX`]: a
-/// restart applies them again, and each snapshot encodes the whole store.
+/// Log size required for a snapshot, as a multiple of the last snapshot's size and capped at [`LOG_BYTES_MAX`]. It balances
+/// replay time at a restart against the cost of encoding the whole store.
 const LOG_SHARE: u64 = 4;
 
-/// Obsolete data in the last snapshot and the log makes a snapshot due at one part in so many of the store, from
-/// [`LOG_BYTES_MAX`] on: a restart holds that data in memory.
+/// The divisor of the store's size that gives the amount of obsolete data at which a snapshot is due (at least
+/// [`LOG_BYTES_MAX`]). A restart would have to load that data into memory.
 const OBSOLETE_SHARE: u64 = 5;
 
-/// Number of bytes by which a store must shrink, besides to half its size, to make a snapshot due.
+/// Minimum number of bytes by which the store must shrink to trigger a snapshot. It must also have halved.
 const SHRUNK_BYTES_MIN: u64 = 8 << 20;
 
 /// The delay between two attempts to shorten the log by a snapshot while the disk is full. New entries, such as deletes,
 /// reset it.
 const DISK_FULL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 
-/// The pause after a snapshot that could not be written; longer after each further one, up to [`RETRY_PAUSE_MAX`].
+/// The retry delay after a failed snapshot. It grows with each further failure, up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The longest of these pauses.
+/// The longest retry delay after failed snapshots.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A snapshot to encode and write on another thread than the driver's.
 pub struct SnapshotJob {
-    /// Its index, term and configuration.
+    /// The snapshot's index, term and configuration.
     pub meta: SnapshotMeta,
-    /// The store as of that index; a clone that shares its structure.
+    /// A copy-on-write clone of the store at the snapshot's index.
     pub store: Store,
 }
 
-/// When a snapshot is due: after a number of entries or [`LOG_BYTES_MAX`], and once the entries since the last one take
-/// [more bytes](LOG_SHARE) than that one, so that the cost of snapshots stays in proportion to the writes. Also when the
-/// last one and the log take much more than the store.
+/// The state that decides when to take a snapshot. One is due after a configured number of entries or [`LOG_BYTES_MAX`],
+/// provided that the log [has outgrown](LOG_SHARE) the last snapshot, which keeps the cost proportional to the writes. One is
+/// also due when the last snapshot and the log are much larger than the store.
 pub(crate) struct SnapshotSchedule {
     every: Option<u64>,
     /// The index of the last snapshot that was started.
@@ -54,24 +54,26 @@ pub(crate) struct SnapshotSchedule {
     durable_index: u64,
     last_bytes: u64,
     log_bytes: u64,
-    /// The [size](total_bytes) of the store now, and when the last snapshot was started.
+    /// The current [size](total_bytes) of the store.
     store_bytes: u64,
+    /// The size of the store when the last snapshot was started.
     last_store_bytes: u64,
     /// The callers that wait for a snapshot, each with the index that it must contain. Bounded by the requests of clients.
     waiting: Vec<(u64, oneshot::Sender<bool>)>,
     running: bool,
-    /// When the last one was started, and how many have failed since one succeeded.
+    /// The time at which the last snapshot was started.
     started: Duration,
+    /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether that one was for a follower.
+    /// Whether the last started snapshot was requested for a follower or to free disk space.
     is_needed: bool,
-    /// A follower needs a newer one, however recent the last is.
+    /// Whether a new snapshot is requested for a follower or to free disk space, however recent the last one is.
     wanted: bool,
-    /// The file of the last one is damaged.
+    /// Whether the last snapshot's file is damaged.
     is_damaged: bool,
-    /// The last attempt to make space.
+    /// The last attempt to free space on a full disk by a snapshot.
     for_space: Option<SpaceAttempt>,
-    /// Durable, and not yet noted in the write-ahead log.
+    /// A durable snapshot that is not yet recorded in the write-ahead log.
     to_note: Option<SnapshotMeta>,
 }
 
@@ -79,9 +81,9 @@ pub(crate) struct SnapshotSchedule {
 #[derive(Clone, Copy)]
 struct SpaceAttempt {
     at: Duration,
-    /// The applied index at that time.
+    /// The applied index at the time of the attempt.
     index: u64,
-    /// Consecutive attempts at that index, this one included.
+    /// The number of consecutive attempts at `index`, including this attempt.
     count: u32,
 }
 
@@ -109,7 +111,7 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Counts the bytes of applied entries, after which the store has this [size](total_bytes).
+    /// Adds `bytes` of applied entries to the log size, and records the store's new [size](total_bytes).
     pub(crate) fn add_applied(&mut self, bytes: u64, store_bytes: u64) {
         self.log_bytes += bytes;
         self.store_bytes = store_bytes;
@@ -142,7 +144,7 @@ impl SnapshotSchedule {
         self.is_damaged = true;
     }
 
-    /// Records that the disk is full: with a newer snapshot the log gets shorter, and after deletes that one is smaller.
+    /// Requests a snapshot to free space on a full disk, with backoff. It shortens the log, and omits deleted keys.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
         let repeated = self.for_space.filter(|last| last.index == index);
         let earlier = repeated.map_or(0, |last| last.count);
@@ -150,6 +152,7 @@ impl SnapshotSchedule {
         let is_early = self
             .for_space
             .is_some_and(|last| now.saturating_sub(last.at) < delay);
+
         if !is_early && !self.running && index > self.durable_index {
             self.wanted = true;
             self.for_space = Some(SpaceAttempt {
@@ -171,6 +174,7 @@ impl SnapshotSchedule {
         if !self.is_due(index, now) {
             return None;
         }
+
         self.running = true;
         self.started = now;
         self.is_needed = self.wanted || self.is_damaged;
@@ -179,6 +183,7 @@ impl SnapshotSchedule {
         self.last_index = index;
         self.log_bytes = 0;
         self.last_store_bytes = self.store_bytes;
+
         let configuration = applier.configuration().clone();
         let store = applier.with_store(Store::clone);
         Some(SnapshotJob {
@@ -191,23 +196,25 @@ impl SnapshotSchedule {
         })
     }
 
-    /// Returns whether a snapshot is due at this index. If the last one failed, a follower that needs it does not
-    /// have to wait for the next write, only for a pause.
+    /// Returns whether a snapshot is due at this applied index. After a failure, a requested snapshot is due again after a
+    /// delay, even without new writes.
     pub(crate) fn is_due(&self, index: u64, now: Duration) -> bool {
         let is_awaited = |(index, _): &(u64, _)| *index > self.durable_index;
         let wanted =
             self.wanted && index > self.durable_index || self.waiting.iter().any(is_awaited);
+
         let pause = match self.failures {
             0 => Duration::ZERO,
             failures => RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * failures),
         };
         let is_early = now.saturating_sub(self.started) < pause;
+
         !self.running
             && !is_early
             && (wanted || self.is_damaged || self.is_enough(index - self.last_index))
     }
 
-    /// Returns whether this number of entries since the last snapshot is enough for another.
+    /// Returns whether the log, with `entries` entries since the last snapshot, justifies a new snapshot.
     fn is_enough(&self, entries: u64) -> bool {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
         let share = self.last_bytes.saturating_mul(LOG_SHARE);
@@ -262,17 +269,18 @@ impl SnapshotSchedule {
         self.last_index = meta.index;
         self.durable_index = meta.index;
         self.log_bytes = 0;
-        (self.store_bytes, self.last_store_bytes) = (store_bytes, store_bytes);
+        self.store_bytes = store_bytes;
+        self.last_store_bytes = store_bytes;
         self.to_note = None;
         self.respond(meta.index, true);
     }
 
-    /// Returns whether [`SnapshotSchedule::take_note`] has a snapshot.
+    /// Returns whether a durable snapshot still has to be recorded in the write-ahead log.
     pub(crate) fn has_note(&self) -> bool {
         self.to_note.is_some()
     }
 
-    /// Returns a durable snapshot that the write-ahead log does not begin with yet.
+    /// Takes the durable snapshot that has to be recorded in the write-ahead log, and notifies the callers that wait for it.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
         let meta = self.to_note.take()?;
         self.respond(meta.index, true);

@@ -1,4 +1,4 @@
-//! The readings that this member's clock follows.
+//! Synchronization of this member's cluster clock with the timestamps in the leader's heartbeats and entries.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::store::{ClusterTime, codec};
 use crate::wal::{Entry, EntryKind, SnapshotMeta};
 
-/// Returns the clock of a member that starts from its disk; `reading` is that of the snapshot.
+/// Restores the cluster clock at startup from the snapshot's `reading` and the timestamps of the later entries.
 pub(super) fn recover_clock(
     reading: ClusterTime,
     snapshot: &SnapshotMeta,
@@ -26,21 +26,24 @@ pub(super) fn recover_clock(
     clock
 }
 
-/// A leader's reading of the clock, and the term of that leader.
+/// A leader's term, and its reading of the cluster clock.
 type Reading = (u64, ClusterTime);
 
-/// Returns the reading in a message: that of a heartbeat, or the last entry's stamp.
+/// Returns the leader's clock reading from a heartbeat, or from the last entry of an append.
 pub(super) fn reading_in(message: &RaftMessage) -> Option<Reading> {
     if message.kind == RaftKind::Heartbeat {
         return message.clock.map(|reading| (message.term, reading));
     }
-    let last = message.entries.last();
-    let last = last.filter(|_| message.kind == RaftKind::Append)?;
+    if message.kind != RaftKind::Append {
+        return None;
+    }
+
+    let last = message.entries.last()?;
     stamp_of(last).map(|stamp| (last.term, stamp))
 }
 
 impl Core {
-    /// Follows a reading in a message, if its sender is the leader.
+    /// Adjusts the local cluster clock to a message's reading, if the sender is the leader.
     pub(super) fn follow_clock(&mut self, from: MemberId, reading: Option<Reading>, now: Duration) {
         if let Some((term, reading)) = reading
             && term <= self.term()

@@ -11,7 +11,7 @@ impl Core {
         self.transfer_leadership_beyond(0);
     }
 
-    /// Transfers leadership to `member` if it is reachable; or asks the leader for it, if it is this follower.
+    /// Tries to make `member` the leader. A leader transfers to it if it is reachable; a follower can only ask for itself.
     pub(super) fn request_leader(&mut self, member: MemberId) {
         if self.leads() {
             self.transfer_leadership_if(|id, _| id == member.get());
@@ -20,7 +20,7 @@ impl Core {
         }
     }
 
-    /// Transfers leadership to a voter that has an entry above `index`, unless that is 0.
+    /// Transfers leadership to a voter that has an entry above `index`, or to any voter if `index` is 0.
     pub(super) fn transfer_leadership_beyond(&mut self, index: u64) {
         self.transfer_leadership_if(|_, progress| index == 0 || progress.matched > index);
     }
@@ -33,16 +33,18 @@ impl Core {
         if !self.leads() || self.raft.raft.lead_transferee.is_some() {
             return self.leads();
         }
+
         let timeout = self.settings.election_timeout();
         let voters = self.applier.configuration().voters.iter();
         let ranked = voters.filter_map(|&id| {
             let member = MemberId::new(id).filter(|id| *id != self.settings.member)?;
-            // Not `recent_active`, which the raft crate clears once per election timeout.
+            // Use the time of the last message, because the raft crate clears `recent_active` once per election timeout.
             let heard = self.peer_activity.heard_within(member, timeout)?;
             let progress = self.raft.raft.prs().get(id)?;
             let is_replicating = progress.state == ProgressState::Replicate;
             is_suitable(id, progress).then_some((is_replicating, progress.matched, heard, id))
         });
+
         let best = ranked.max();
         if let Some((.., id)) = best {
             self.raft.transfer_leader(id);

@@ -7,11 +7,11 @@ use crate::wal::{Batch, Entry, HardState, SnapshotMeta};
 
 /// The state that a member recovered from its disk.
 pub struct Recovered {
-    /// Raft's hard state.
+    /// The persisted term, vote and commit index.
     pub hard_state: HardState,
     /// The snapshot the store was decoded from.
     pub snapshot: SnapshotMeta,
-    /// The entries after it.
+    /// The log entries after the snapshot.
     pub entries: Vec<Entry>,
     /// Whether an incomplete record was dropped at the end of the log: cut short by a crash, or damaged.
     pub is_end_incomplete: bool,
@@ -27,21 +27,20 @@ pub struct Work {
     pub write: Option<WalWrite>,
     /// A snapshot to encode and write on another thread than the driver's.
     pub snapshot: Option<SnapshotJob>,
-    /// Number of entries that were applied to make this work.
+    /// The number of entries that were applied while this work was produced.
     pub applied: usize,
     /// The members with their current peer URLs, if something about them changed.
     pub members: Option<Vec<Member>>,
-    /// The ids of all removed members, if there are more of them on this disk than before. A peer that
-    /// connects with one of them is told of its removal. It must not be told earlier: this member might
-    /// crash and forget the removal.
+    /// The ids of all removed members, after a membership change has become durable here. A peer that connects with such an
+    /// id is told of its removal. It must not be told earlier, because this member might crash and forget the removal.
     pub removed_ids: Option<Vec<MemberId>>,
 }
 
 /// A write for the write-ahead log.
 #[derive(Debug)]
 pub struct WalWrite {
-    /// Its number; each is larger than the one before.
+    /// The sequence number that is reported once the write is synced. It never decreases.
     pub number: u64,
-    /// The content.
+    /// The entries and state to write.
     pub batch: Batch,
 }

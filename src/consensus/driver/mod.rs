@@ -31,17 +31,17 @@ use timer::Timer;
 use wakes::{Waiter, batch_wakeups};
 use wal_thread::WalQueue;
 
-/// Number of inputs that are handled before the work they cause is done: many proposals share one sync.
+/// Maximum number of inputs handled before the resulting work is done, so that many proposals share one sync.
 const BATCH_MAX: usize = 512;
 
-/// The reason why a member's part in the cluster ended without an error.
+/// The reason why the driver ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It was told to stop.
+    /// The driver was told to stop.
     Stopped,
     /// The member was removed from the cluster. Its id is never used again, and its data is obsolete.
     Removed,
-    /// Its data directory is a copy of that of a running member; with a description of both.
+    /// The data directory is a copy of a running member's. The text describes both processes.
     IsCopy(String),
 }
 
@@ -51,11 +51,11 @@ pub(super) struct Driver<O> {
     pub(super) inputs: UnboundedReceiver<DriverInput>,
     pub(super) watches: Arc<WatchIndex>,
     pub(super) records_revision: watch::Sender<u64>,
-    /// Receives the results of the jobs the driver starts.
+    /// The sender with which background jobs report their results to the driver.
     pub(super) reports: InputSender,
     pub(super) wal: WalQueue,
     pub(super) outbox: O,
-    /// The ids of removed members, as far as the removal is on this disk.
+    /// The ids of the members whose removal is durable on this member's disk.
     pub(super) removed_ids: watch::Sender<BTreeSet<MemberId>>,
     pub(super) save: SaveSnapshot,
     /// The time between two ticks of the core.
@@ -67,8 +67,8 @@ pub(super) struct Driver<O> {
     pub(super) slow_applies: LineLimit,
 }
 
-/// Writes a snapshot's image durably and returns its size in bytes: `wal`'s snapshot files, provided by the
-/// server, which opened the data directory.
+/// A function that writes a snapshot durably and returns its size in bytes. The server provides it, because it owns the data
+/// directory.
 pub type SaveSnapshot = std::sync::Arc<
     dyn Fn(&SnapshotMeta, &mut dyn Iterator<Item = bytes::Bytes>) -> Result<u64, StorageError>
         + Send
@@ -89,7 +89,7 @@ fn wall_clock_before(elapsed: Duration) -> WallTime {
 }
 
 impl<O: Outbox> Driver<O> {
-    /// Runs until an input ends it.
+    /// Handles inputs and ticks until the member is stopped, removed or found to be a copy.
     ///
     /// # Errors
     ///
@@ -101,14 +101,16 @@ impl<O: Outbox> Driver<O> {
         let mut timer = Timer::new(self.origin).map_err(DriverError::Timer)?;
         self.core.campaign_if_alone();
         self.do_work(now).await;
+
         let mut is_busy = false;
         loop {
             let first = self.wait(&mut next_tick, &mut timer).await;
             let first = first.map_err(DriverError::Timer)?;
             if is_busy && matches!(first, DriverInput::Message(..)) {
-                // Messages of the other members may have arrived as well: they are read before this one is handled.
+                // Yield, so that the peer links can queue further messages for the same batch.
                 tokio::task::yield_now().await;
             }
+
             let (batch, now) = take_batch(first, &mut self.inputs, || self.origin.elapsed());
             is_busy = batch.len() > 1;
             for input in batch {
@@ -116,9 +118,10 @@ impl<O: Outbox> Driver<O> {
                     return end;
                 }
             }
+
             self.do_work(now).await;
             if !self.inputs.is_empty() {
-                // A driver that never waits would keep the links from reading.
+                // Yield, because a driver that is never idle would starve the peer links on this thread.
                 tokio::task::yield_now().await;
             }
         }
@@ -126,8 +129,8 @@ impl<O: Outbox> Driver<O> {
 
     /// Waits for the next input, and runs the ticks that are due before it.
     ///
-    /// A leader ticks on time. The others may tick half a period early or late, so that they tick when the
-    /// leader's heartbeat, which arrives once per period, wakes them anyway. Later would look like a pause of the process.
+    /// A leader ticks on time. Other members may tick up to half a period early or late, so that the tick shares a wakeup
+    /// with the leader's heartbeat. A longer delay would look like a pause of the process.
     async fn wait(
         &mut self,
         next_tick: &mut Duration,
@@ -145,12 +148,14 @@ impl<O: Outbox> Driver<O> {
                 self.tick(next_tick, now).await;
                 continue;
             }
+
             let until = self.core.due_at().map_or(latest, |at| at.min(latest));
             if now >= until {
                 self.core.pass_time(now);
                 self.do_work(now).await;
                 continue;
             }
+
             let input = tokio::select! {
                 biased;
                 input = self.inputs.recv() => input,
@@ -159,11 +164,12 @@ impl<O: Outbox> Driver<O> {
                     continue;
                 }
             };
+
             let now = self.now();
             if now + slack >= *next_tick {
                 self.tick(next_tick, now).await;
             }
-            // There is always one: the driver holds a sender itself.
+            // The fallback is never used: the driver holds a sender, so the channel cannot close.
             return Ok(input.unwrap_or(DriverInput::Stop));
         }
     }
@@ -171,12 +177,14 @@ impl<O: Outbox> Driver<O> {
     async fn tick(&mut self, next_tick: &mut Duration, now: Duration) {
         self.core.set_wall_clock(wall_clock_before(now));
         self.core.tick(now);
+
         let expired = self.watches.tick(now);
         if !expired.is_empty() {
             tokio::task::spawn_blocking(move || drop(expired));
         }
+
         self.do_work(now).await;
-        // A process that was paused does not catch up on ticks: time passed for its peers as well.
+        // Skip the ticks missed during a pause of the process, instead of running them in a burst.
         *next_tick = (*next_tick + self.tick).max(now);
     }
 
@@ -206,7 +214,7 @@ impl<O: Outbox> Driver<O> {
             DriverInput::Health(response) => {
                 let since = self.unsynced.front().map_or(now, |(_, since)| *since);
                 let unsynced = now.saturating_sub(since);
-                // The caller may have stopped waiting.
+                // Ignore the error, because the caller may have stopped waiting.
                 let _ = response.send(DriverHealth { unsynced });
             }
             DriverInput::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
@@ -244,8 +252,9 @@ impl<O: Outbox> Driver<O> {
                 removed_ids,
             } = work;
             let applying = (applied > 0).then(|| self.now().saturating_sub(now));
-            // A snapshot that is installed also reports the members.
+            // Check `members` too, because installing a snapshot sets it without applying any entry.
             let has_new_state = applied > 0 || members.is_some();
+
             if let Some(members) = members {
                 self.outbox.set_members(&members);
             }
@@ -253,24 +262,27 @@ impl<O: Outbox> Driver<O> {
                 self.removed_ids
                     .send_replace(removed_ids.into_iter().collect());
             }
+
             let has_messages = !messages.is_empty();
             for message in messages {
                 self.outbox.send(message);
             }
             if has_messages {
-                // The links send them now: the threads that are woken next may take the CPU.
+                // Let the links send now, before the threads that are woken below compete for the CPU.
                 run_others().await;
                 now = self.now();
             }
+
             if let Some(write) = write {
                 self.unsynced.push_back((write.number, now));
                 self.publish_unsynced();
-                // The WAL thread ends only after it sent `DriverInput::DiskFailed`.
+                // Ignore the error: a WAL thread that has ended has already sent `DriverInput::DiskFailed`.
                 let _ = self.wal.send(write);
             }
             if let Some(job) = snapshot {
                 self.spawn_snapshot(job);
             }
+
             if let Some(applying) = applying {
                 now = self.deliver(applied, applying);
             }
@@ -287,17 +299,19 @@ impl<O: Outbox> Driver<O> {
         self.metrics.set_unsynced_since(oldest);
     }
 
-    /// Delivers the responses and events of this number of entries, and measures that together with the time for `applying` them.
-    /// Returns the time.
+    /// Delivers the responses and events of applied entries, and records the apply latency: `applying` plus the delivery
+    /// time. Returns the current time.
     fn deliver(&mut self, entries: usize, applying: Duration) -> Duration {
         let started = self.now();
         self.core.deliver();
         let now = self.now();
+
         let took = applying + now.saturating_sub(started);
         self.metrics.applies.add(took);
         if took < SLOW_APPLY {
             return now;
         }
+
         self.metrics.slow_applies.add(1);
         if let Some(suppressed) = self.slow_applies.allow(now) {
             let took_ms = took.as_millis();
@@ -308,18 +322,18 @@ impl<O: Outbox> Driver<O> {
 
     /// Encodes and writes a snapshot on a thread of its own. At most one is under way at a time.
     fn spawn_snapshot(&self, job: SnapshotJob) {
-        let (save, metrics, reports) = (
-            self.save.clone(),
-            self.metrics.clone(),
-            self.reports.clone(),
-        );
+        let save = self.save.clone();
+        let metrics = self.metrics.clone();
+        let reports = self.reports.clone();
         let meta = job.meta.clone();
+
         let write = move || {
             let SnapshotJob { meta, store } = job;
             let started = Instant::now();
-            // Threads that serve requests wait for one chunk at most, not for a whole time slice.
+            // Yield after each chunk, so that threads serving requests do not wait for a whole time slice.
             let mut chunks = image::encode(&store).inspect(|_| thread::yield_now());
             let saved = save(&meta, &mut chunks);
+
             match &saved {
                 Ok(bytes) => {
                     let took = started.elapsed();
@@ -333,15 +347,17 @@ impl<O: Outbox> Driver<O> {
                     error!(index = meta.index, %error, "snapshot not written");
                 }
             }
-            // After the driver has stopped nobody waits for the report.
+
+            // Ignore the error, because a stopped driver needs no report.
             let _ = reports.send(DriverInput::SnapshotWritten(meta, saved.ok()));
         };
+
         if let Err(error) = thread::Builder::new()
             .name("snapshot".to_owned())
             .spawn(write)
         {
             warn!(%error, "cannot start the thread that writes a snapshot; trying again later");
-            // Another one is tried later.
+            // Report a failure, so that the core schedules a retry.
             let _ = self.reports.send(DriverInput::SnapshotWritten(meta, None));
         }
     }
@@ -351,8 +367,8 @@ impl<O: Outbox> Driver<O> {
     }
 }
 
-/// Lets the tasks run that are ready on this thread: the links to the peers send what the driver gave them. Unlike
-/// [`yield_now`](tokio::task::yield_now) it does not poll the I/O driver.
+/// Yields to the ready tasks of this thread, so that the peer links send their queued messages. Unlike
+/// [`yield_now`](tokio::task::yield_now), it does not poll the I/O driver.
 async fn run_others() {
     let mut is_first = true;
     std::future::poll_fn(|context| {
@@ -367,15 +383,15 @@ async fn run_others() {
 
 /// Takes `first` and the inputs behind it, up to [`BATCH_MAX`], and then reads the clock.
 ///
-/// In this order: the TTL of a key must not begin before its write arrived, and a message may say what time it is. Time that
-/// was read earlier would let keys expire early if the host interrupts this thread.
+/// The order matters: a key's TTL must not start before its write arrived, and a message may carry the leader's clock. If the
+/// clock were read first and the thread were then preempted, keys would expire early.
 fn take_batch(
     first: DriverInput,
     inputs: &mut UnboundedReceiver<DriverInput>,
     clock: impl FnOnce() -> Duration,
 ) -> (Vec<DriverInput>, Duration) {
-    let all = std::iter::once(first).chain(std::iter::from_fn(|| inputs.try_recv().ok()));
-    let batch = all.take(BATCH_MAX).collect();
+    let queued = std::iter::once(first).chain(std::iter::from_fn(|| inputs.try_recv().ok()));
+    let batch = queued.take(BATCH_MAX).collect();
     (batch, clock())
 }
 

@@ -3,8 +3,7 @@
 use crate::cluster::Member;
 use crate::consensus::message::Message;
 
-/// Sends messages to other members. Never blocks: a message that cannot be queued is dropped, which Raft
-/// tolerates.
+/// A non-blocking sender of messages to other members. It drops a message that cannot be queued, which Raft tolerates.
 pub trait Outbox: Send + 'static {
     /// Queues a message, or drops it.
     fn send(&mut self, message: Message);

@@ -1,4 +1,4 @@
-//! Starts a member's part in the cluster: the driver, the WAL thread, and the handle on them.
+//! Startup and shutdown of the driver and the WAL thread.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, RwLock};
@@ -23,11 +23,12 @@ use crate::consensus::settings::Settings;
 use crate::store::Store;
 use crate::wal::{Disk, Wal};
 
-/// Maximum wait for the last write to the log; with the leadership transfer, below `TimeoutStopSec` of the unit.
+/// Maximum wait for the last WAL write at shutdown. Together with the leadership transfer, it must fit in the systemd unit's
+/// `TimeoutStopSec`.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A member's part in the cluster before it runs: its queue of inputs exists, so that the transport and the
-/// HTTP endpoints can be connected to it.
+/// A driver that is not running yet. Its input queue already exists, so that the transport and the HTTP endpoints can be
+/// connected to it.
 pub struct Start {
     inputs: InputSender,
     received: UnboundedReceiver<DriverInput>,
@@ -52,6 +53,7 @@ impl Start {
         let origin = Instant::now();
         let term = recovered.hard_state.term;
         let applied = AppliedState::new(store, &recovered.snapshot, term, origin, Duration::ZERO);
+
         Self {
             inputs,
             received,
@@ -63,8 +65,8 @@ impl Start {
         }
     }
 
-    /// Returns the ids of removed members, as far as the removal is on this member's disk. The transport reports
-    /// the removal to a peer that connects with such an id.
+    /// Subscribes to the ids of members whose removal is durable here. The transport reports the removal to a peer that
+    /// connects with such an id.
     pub fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.removed_ids.subscribe()
     }
@@ -83,7 +85,7 @@ impl Start {
         self.inputs.clone()
     }
 
-    /// Starts the driver on `runtime`, which should be that of the links to the peers, and the WAL thread.
+    /// Starts the WAL thread, and spawns the driver on `runtime`, which should also run the peer links.
     ///
     /// # Errors
     ///
@@ -101,6 +103,7 @@ impl Start {
         let tick = settings.heartbeat;
         let inputs = self.inputs.clone();
         let metrics = self.handle().metrics();
+
         let mut core = Core::new(
             settings,
             recovered,
@@ -110,8 +113,9 @@ impl Start {
             self.origin.elapsed(),
         )?;
         core.keep_history(self.keeps_history);
-        // A member may join before the first tick, and the record of that needs a time.
+        // Set the wall clock now, because a member may join before the first tick, and its audit record needs a time.
         core.set_wall_clock(super::wall_clock_before(self.origin.elapsed()));
+
         let (wal, closed) = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)
             .map_err(StartError::Thread)?;
         let driver = Driver {
@@ -130,14 +134,15 @@ impl Start {
             metrics,
             slow_applies: LineLimit::default(),
         };
+
         let (end, ended) = oneshot::channel();
         runtime.spawn(async move {
             let ended = match driver.run().await {
-                // The directory may be set aside next, or the process may exit.
+                // Wait for the log to close, because the caller may next move the data directory or exit.
                 Ok(reason) => wait_for_log(closed).await.map(|()| reason),
                 failed => failed,
             };
-            // `Running` may have been dropped.
+            // Ignore the error, because `Running` may have been dropped.
             let _ = end.send(ended);
         });
         Ok(Running { inputs, ended })
@@ -147,7 +152,7 @@ impl Start {
 /// Returns the function with which the core and its watches queue tasks in `inputs`.
 pub(in crate::consensus) fn watch_tasks(inputs: InputSender) -> WatchTasks {
     Arc::new(move |task| {
-        // After the driver has stopped, all watches have ended.
+        // Ignore the error, because a stopped driver has no watches left.
         let _ = inputs.send(DriverInput::Requests(vec![DriverRequest::WatchTask(task)]));
     })
 }
@@ -191,7 +196,7 @@ impl Running {
     }
 
     fn send(&self, input: DriverInput) {
-        // The reason why a driver has ended is the result of `ended`.
+        // Ignore the error: if the driver has ended, `ended` reports why.
         let _ = self.inputs.send(input);
     }
 }

@@ -1,4 +1,4 @@
-//! Sending the requests of a thread to the driver together.
+//! Per-thread batching of requests to the driver.
 //!
 //! The driver sleeps until it receives something, and to wake it costs a system call. A thread that serves many
 //! connections parses several requests in a row; with [`run_batcher`] they reach the driver as one input.
@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 use crate::consensus::input::{DriverInput, DriverRequest, InputSender};
 
 thread_local! {
-    /// The requests of this thread that are not sent yet; none if each is sent at once.
+    /// This thread's unsent requests; `None` if the thread does not batch.
     static BATCH: RefCell<Option<RequestBatch>> = const { RefCell::new(None) };
 }
 
 struct RequestBatch {
-    /// The queue of the driver that they are for, if there are any.
+    /// The queue of the driver that `requests` go to; `None` while the batch is empty.
     inputs: Option<Arc<InputSender>>,
     requests: Vec<DriverRequest>,
     first: Arc<Notify>,
@@ -25,14 +25,14 @@ struct RequestBatch {
 impl RequestBatch {
     fn send(&mut self) {
         if let Some(inputs) = self.inputs.take() {
-            // After the driver has stopped, dropping the requests wakes their callers.
+            // Ignore the error: if the driver has stopped, dropping the requests wakes their callers.
             let _ = inputs.send(DriverInput::Requests(std::mem::take(&mut self.requests)));
         }
     }
 }
 
-/// Sends the requests of this thread together from now on, whenever the tasks that are ready have run. Does not end; it
-/// must run on this thread only.
+/// Enables batching on this thread, and flushes the batch whenever the ready tasks have run. Never returns, and must not move
+/// to another thread.
 pub async fn run_batcher() {
     let first = Arc::new(Notify::new());
     BATCH.set(Some(RequestBatch {
@@ -40,6 +40,7 @@ pub async fn run_batcher() {
         requests: Vec::new(),
         first: first.clone(),
     }));
+
     loop {
         first.notified().await;
         BATCH.with_borrow_mut(|batch| batch.as_mut().map(RequestBatch::send));
@@ -50,12 +51,13 @@ pub async fn run_batcher() {
 pub(crate) fn submit(inputs: &Arc<InputSender>, request: DriverRequest) {
     BATCH.with_borrow_mut(|batch| match batch {
         Some(batch) => {
-            // A member that was removed may have been followed by another one in this process.
+            // Flush requests meant for another driver first. A process starts a new driver when it rejoins after a removal.
             if let Some(other) = &batch.inputs
                 && !Arc::ptr_eq(inputs, other)
             {
                 batch.send();
             }
+
             if batch.inputs.is_none() {
                 batch.inputs = Some(inputs.clone());
                 batch.first.notify_one();

@@ -11,20 +11,21 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Minimum interval between postponements of the timer. A later time costs a system call, or a spurious wakeup.
+/// Minimum interval between postponements of the timer. Each costs a system call, while skipping one risks only a spurious
+/// wakeup.
 const POSTPONE_EVERY: Duration = Duration::from_millis(10);
 
-/// Wakes the driver at a time that changes with almost every input.
+/// A timer for the driver's deadline, which changes with almost every input.
 ///
-/// It is one of the kernel's. Those of tokio are a millisecond late, wake an idle thread several times for a time that is far
-/// away, and cost another wake-up whenever they are set.
+/// It uses a timerfd. Tokio's timers fire a millisecond late, wake an idle thread several times for a distant deadline, and
+/// cost another wakeup whenever they are reset.
 pub(crate) struct Timer {
-    /// The origin of all times.
+    /// The instant from which deadlines are measured.
     origin: Instant,
     file: AsyncFd<OwnedFd>,
     /// The armed deadline, unless it has passed.
     until: Option<Duration>,
-    /// When it was set.
+    /// The time at which the timer was last armed.
     set: Duration,
 }
 
@@ -42,6 +43,7 @@ impl Timer {
             reason = "unsound for what may not own its file, and an OwnedFd does"
         )]
         let file = AsyncFd::with_interest(file, Interest::READABLE)?;
+
         Ok(Self {
             origin,
             file,
@@ -50,11 +52,11 @@ impl Timer {
         })
     }
 
-    /// Waits until the time `at`, or a shorter time.
+    /// Sleeps until `at`. It may return early, so the caller must check the time again.
     ///
     /// # Errors
     ///
-    /// The errors of the operating system; there are none for a timer that exists.
+    /// An error of the operating system, which is not expected for a valid timerfd.
     pub(crate) async fn sleep_until(&mut self, at: Duration) -> io::Result<()> {
         let now = self.origin.elapsed();
         let is_set = self.until.is_some_and(|until| {
@@ -62,16 +64,18 @@ impl Timer {
         });
         if !is_set {
             self.set(at.saturating_sub(now))?;
-            (self.until, self.set) = (Some(at), now);
+            self.until = Some(at);
+            self.set = now;
         }
-        // Re-arming clears the timerfd, so it is never read.
+
+        // Do not read the timerfd, because re-arming clears it.
         self.file.readable().await?.clear_ready();
         self.until = None;
         Ok(())
     }
 
     fn set(&self, pause: Duration) -> io::Result<()> {
-        // Zero would stop it.
+        // Wait at least a nanosecond, because zero would disarm the timer.
         let pause = pause.max(Duration::from_nanos(1));
         let zero = Timespec::default();
         let value = Itimerspec {

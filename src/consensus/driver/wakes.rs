@@ -1,8 +1,8 @@
-//! Waking the tasks of a client thread together, and requests before watchers.
+//! Batched wakeups for the tasks of a client thread, with requests taking priority over watchers.
 //!
-//! To wake a task of a single-threaded runtime costs another thread a system call each time, and a commit completes many
-//! requests at once. So wakes from other threads are collected, and one task of the client thread passes all of them on. An
-//! event may have thousands of watchers: they are woken in slices, between which the client thread serves requests.
+//! Each cross-thread wakeup of a single-threaded runtime costs a system call, and a commit completes many requests at once.
+//! So wakeups from other threads are queued, and one task on the client thread dispatches them. An event may have thousands
+//! of watchers; they are woken in slices, between which the thread serves requests.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -13,46 +13,46 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Number of watchers of each kind that are woken in a turn of a client thread, for each millisecond that the last turn
-/// took: requests must not starve them.
+/// Watchers of each kind to wake per event-loop iteration, for each millisecond that the last iteration took. The scaling
+/// keeps requests from starving watchers.
 const SLICE: usize = 16;
 
-/// Maximum number of each kind woken in a turn.
+/// Maximum number of watchers of each kind to wake per event-loop iteration.
 const SLICE_MAX: usize = 256;
 
 thread_local! {
-    /// The wakes for the tasks of this thread, if it is a client thread.
+    /// This thread's wakeup queue, if it is a client thread.
     static LOCAL: OnceCell<Arc<Wakes>> = const { OnceCell::new() };
-    /// During [`batch_wakeups`]: the kind of the tasks, and the client threads to wake at its end.
+    /// The state of a running [`batch_wakeups`]: the kind of tasks being woken, and the threads to notify at the end.
     static BATCH: RefCell<Option<(Waiter, Vec<Arc<Wakes>>)>> = const { RefCell::new(None) };
 }
 
-/// The kind of a task that waits.
+/// The kind of a waiting task, which determines the priority of its wakeup.
 #[derive(Clone, Copy)]
 pub(crate) enum Waiter {
-    /// It waits for a response, and is woken at once.
+    /// A request that waits for its response. It is woken at once.
     Request,
-    /// It waits for one event, and is woken with a slice of other long polls.
+    /// A watch that waits for one event. Long polls are woken a few at a time.
     LongPoll,
-    /// It waits for its next events, and is woken with a slice of other streams: behind many long polls its queue could overflow.
+    /// A streaming watch. Streams are woken separately, because their event queues could overflow behind many long polls.
     Stream,
 }
 
-/// The wakes for the tasks of one client thread that are not passed on yet: at most one for each time that a task waits.
+/// The queue of pending wakeups of one client thread. It holds at most one for each time that a task waits.
 #[derive(Default)]
 pub struct Wakes {
     collected: Mutex<Vec<(Waiter, Arc<Collected>)>>,
     first: Notify,
 }
 
-/// Wakes one task.
+/// A waker for one task, which routes wakeups from other threads through [`Wakes`].
 struct Collected {
     task: Waker,
     wakes: Arc<Wakes>,
 }
 
-/// Calls `send`, and wakes the threads of the tasks that it wakes only when it has returned. A thread that is woken by the
-/// first response often takes the CPU from the one that has the other responses. Calls must not be nested.
+/// Calls `send`, and defers the thread wakeups that it causes until it returns. Otherwise the first woken thread often
+/// preempts the sender of the remaining responses. Calls must not be nested.
 pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
     BATCH.set(Some((waiter, Vec::new())));
     send();
@@ -62,23 +62,27 @@ pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
 }
 
 impl Wakes {
-    /// Passes on the wakes for the tasks of this thread. Does not end.
+    /// Dispatches queued wakeups to the tasks of this thread. Never returns.
     pub async fn pass_on(self: Arc<Self>) {
         LOCAL.with(|here| {
             here.get_or_init(|| self.clone());
         });
-        let (mut new, mut streams, mut long_polls) = (Vec::new(), VecDeque::new(), VecDeque::new());
+
+        let mut new = Vec::new();
+        let mut streams = VecDeque::new();
+        let mut long_polls = VecDeque::new();
         loop {
             let mut turn = Duration::ZERO;
             if streams.is_empty() && long_polls.is_empty() {
                 self.first.notified().await;
             } else {
-                // Lets the driver and the other client threads run first on this CPU.
+                // Yield the CPU, so that the driver and other client threads run before more watchers are woken.
                 std::thread::yield_now();
                 let started = Instant::now();
                 tokio::task::yield_now().await;
                 turn = started.elapsed();
             }
+
             std::mem::swap(&mut *self.lock(), &mut new);
             for (waiter, task) in new.drain(..) {
                 match waiter {
@@ -87,6 +91,7 @@ impl Wakes {
                     Waiter::Stream => streams.push_back(task),
                 }
             }
+
             for watchers in [&mut streams, &mut long_polls] {
                 let next = watchers.len().min(slice_after(turn));
                 watchers.drain(..next).for_each(Collected::pass_on);
@@ -94,28 +99,29 @@ impl Wakes {
         }
     }
 
-    /// Runs a task of the client thread, woken together with others.
+    /// Runs `task` with a waker that batches wakeups from other threads in this queue.
     pub async fn collect<F: Future + ?Sized>(self: Arc<Self>, mut task: Pin<&mut F>) -> F::Output {
         let mut waker: Option<(Waker, Waker)> = None;
         std::future::poll_fn(|context| {
-            let own = context.waker();
+            let task_waker = context.waker();
             if waker
                 .as_ref()
-                .is_none_or(|(known, _)| !known.will_wake(own))
+                .is_none_or(|(known, _)| !known.will_wake(task_waker))
             {
                 let collected = Collected {
-                    task: own.clone(),
+                    task: task_waker.clone(),
                     wakes: self.clone(),
                 };
-                waker = Some((own.clone(), Waker::from(Arc::new(collected))));
+                waker = Some((task_waker.clone(), Waker::from(Arc::new(collected))));
             }
-            let waker = waker.as_ref().map_or(own, |(_, waker)| waker);
+
+            let waker = waker.as_ref().map_or(task_waker, |(_, waker)| waker);
             task.as_mut().poll(&mut Context::from_waker(waker))
         })
         .await
     }
 
-    /// Collects a wake. Returns whether it is the first one, for which the client thread has to be woken.
+    /// Queues a wakeup. Returns whether the queue was empty, in which case the caller must notify the client thread.
     ///
     /// The task itself is not touched here, which avoids cache-line bouncing.
     fn add(&self, waiter: Waiter, task: &Arc<Collected>) -> bool {
@@ -131,7 +137,7 @@ impl Wakes {
     }
 }
 
-/// Returns the number of watchers that are woken after a turn of this length.
+/// Returns how many watchers of each kind to wake after an event-loop iteration that took `turn`.
 fn slice_after(turn: Duration) -> usize {
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)
@@ -149,18 +155,19 @@ impl Wake for Collected {
             here.get()
                 .is_some_and(|here| Arc::ptr_eq(here, &self.wakes))
         };
-        // Thread-local variables are gone while a thread ends.
+        // Wake directly on the task's thread. Use `try_with`, because an exiting thread may have destroyed its thread-locals.
         if LOCAL.try_with(is_here).unwrap_or(false) {
             return self.pass_on();
         }
-        let is_added = BATCH.try_with(|together| {
-            let mut together = together.borrow_mut();
-            if let Some((waiter, threads)) = &mut *together
+
+        let is_added = BATCH.try_with(|batch| {
+            let mut batch = batch.borrow_mut();
+            if let Some((waiter, threads)) = &mut *batch
                 && self.wakes.add(*waiter, &self)
             {
                 threads.push(self.wakes.clone());
             }
-            together.is_some()
+            batch.is_some()
         });
         if is_added != Ok(true) && self.wakes.add(Waiter::Request, &self) {
             self.wakes.first.notify_one();

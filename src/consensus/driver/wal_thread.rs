@@ -4,7 +4,8 @@
 //! sync. On a full disk a write waits until there is space; the core sees to it that this is rare. Any other failed write
 //! or sync ends the process: pages that the page cache dropped cannot be written again.
 //!
-//! A log that is idle, or whose member stops, gets its witness. A write to a log that has lost its path is never reported.
+//! When the log is idle or the member stops, the thread writes a *witness*: a record that proves that the records before it
+//! were synced. A write is never acknowledged if the log is no longer at its path.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
@@ -25,11 +26,11 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The time from the last write of entries to the witness. With the default heartbeat interval the commit index is written
-/// earlier, and brings the witness without another sync.
+/// Idle time after the last entries before a witness record marks them as synced. With the default heartbeat interval, the
+/// write of the commit index does so earlier, which saves a sync.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
-/// Receives the result of the last write, after the driver has ended.
+/// The receiver for the result of the WAL thread's final write, after the driver has ended.
 pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 
 /// The queue of WAL writes, from the driver to the thread.
@@ -55,6 +56,7 @@ where
 {
     let (sender, receiver) = channel();
     let (close, closed) = oneshot::channel();
+
     metrics.log_bytes.set(wal.size());
     metrics.watch_log(wal.presence());
     let mut meter = Meter {
@@ -62,10 +64,11 @@ where
         origin,
         slow_writes: LineLimit::default(),
     };
+
     thread::Builder::new()
         .name("wal".to_owned())
         .spawn(move || {
-            // The receivers of both reports may be gone.
+            // Ignore send errors, because either receiver may be gone during shutdown.
             match run(&mut wal, &receiver, &inputs, &mut meter) {
                 Ok(()) => drop(close.send(write_witness(&mut wal))),
                 Err(error) => drop(inputs.send(DriverInput::DiskFailed(error))),
@@ -84,6 +87,7 @@ fn run<D: Disk>(
     let mut reported = None;
     let mut witness_at = Instant::now();
     let presence = wal.presence();
+
     loop {
         let first = match queue.try_recv() {
             Ok(first) => first,
@@ -91,7 +95,7 @@ fn run<D: Disk>(
                 has_maintenance = wal.maintain()?;
                 let left = wal.bytes_left();
                 if std::mem::replace(&mut reported, left) != left {
-                    // After the driver has stopped the queue ends too.
+                    // Ignore the error: a stopped driver also closes the queue, which ends this loop.
                     let _ = inputs.send(DriverInput::LogSpace(left));
                 }
                 continue;
@@ -111,16 +115,19 @@ fn run<D: Disk>(
             },
             Err(TryRecvError::Disconnected) => return Ok(()),
         };
+
         let (number, batch) = gather(first, || queue.try_recv().ok());
         let started = Instant::now();
         if !batch.entries.is_empty() || wal.has_witness() {
             witness_at = started + WITNESS_DELAY;
         }
+
         while let Err(error) = commit(wal, &batch) {
             let is_full = matches!(error, StorageError::Full { .. });
             if !is_full {
                 return Err(error);
             }
+
             if inputs.send(DriverInput::LogSpace(Some(0))).is_err() {
                 return Ok(());
             }
@@ -129,6 +136,7 @@ fn run<D: Disk>(
             thread::sleep(SPACE_INTERVAL);
             wal.look_for_space();
         }
+
         presence.check()?;
         meter.add(&batch, wal.size(), started.elapsed());
         if inputs.send(DriverInput::Persisted(number)).is_err() {
@@ -138,7 +146,7 @@ fn run<D: Disk>(
     }
 }
 
-/// Writes the witness if the log has none, and the disk has space for it.
+/// Writes the witness record that marks the log's entries as synced, unless it exists or the disk is full.
 fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     match wal.write_witness() {
         Err(StorageError::Full { .. }) => Ok(()),
@@ -146,7 +154,7 @@ fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     }
 }
 
-/// Waits for a write, but only until the witness is due, or it is time to look for space on a full disk.
+/// Waits for the next write. Times out when the witness record is due, or when a full disk should be checked for space.
 fn wait<D: Disk>(
     wal: &Wal<D>,
     queue: &Receiver<WalWrite>,
@@ -161,7 +169,7 @@ fn wait<D: Disk>(
     }
 }
 
-/// Measures the writes to the log.
+/// The recorder of metrics and slow-disk warnings for WAL writes.
 struct Meter {
     metrics: Arc<Metrics>,
     origin: Instant,
@@ -169,7 +177,7 @@ struct Meter {
 }
 
 impl Meter {
-    /// Measures a batch that is on disk; the log has `size` bytes.
+    /// Records the metrics of a synced batch, and warns if it was slow. `size` is the log's new size in bytes.
     fn add(&mut self, batch: &Batch, size: u64, took: Duration) {
         let now = self.origin.elapsed();
         let bytes = batch.entry_bytes();
@@ -177,10 +185,12 @@ impl Meter {
         self.metrics.longest_log_write.add(took, now);
         self.metrics.log_written_bytes.add(bytes as u64);
         self.metrics.log_bytes.set(size);
+
         if took >= SLOW_WRITE
             && let Some(suppressed) = self.slow_writes.allow(now)
         {
-            let (took_ms, entries) = (took.as_millis(), batch.entries.len());
+            let took_ms = took.as_millis();
+            let entries = batch.entries.len();
             warn!(
                 took_ms,
                 entries, bytes, suppressed, "slow disk: the log was written and synced slowly"

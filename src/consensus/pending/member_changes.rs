@@ -17,7 +17,7 @@ use crate::wal::Configuration;
 /// Number of changes that may wait at the leader; one more is refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// Time for which one member's permission to stop excludes others: it is replaced within seconds, or not at all.
+/// Time after one member is allowed to stop during which no other may. A replacement takes seconds, or does not happen.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 /// The response channel of a change.
@@ -27,7 +27,7 @@ pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 pub(crate) struct Changes {
     cluster: ClusterId,
     waiting: VecDeque<Waiting>,
-    /// The member that was last told that it may stop, and when. Another one must wait until it is replaced.
+    /// The member that was last allowed to stop, and when. No other member may stop until it is replaced.
     stopping: Option<(MemberId, Duration)>,
     proposed: Option<Proposed>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct Changes {
 struct Waiting {
     change: ClusterChange,
     responder: Option<ChangeResponder>,
-    /// When it was requested: the members that are heard from later are alive for certain.
+    /// The time of the request. Only members heard from since then count as certainly alive.
     since: Duration,
 }
 
@@ -45,7 +45,7 @@ struct Proposed {
     id: CommandId,
     change: ClusterChange,
     responder: Option<ChangeResponder>,
-    /// The index at which its entry was proposed. If another entry is applied there, this one was overwritten.
+    /// The log index of the proposal. If a different entry is applied at this index, the proposal was overwritten.
     index: u64,
 }
 
@@ -60,11 +60,11 @@ pub(crate) struct Proposal {
 
 /// The leader's next step for its changes.
 pub(crate) enum Next {
-    /// Nothing at present.
+    /// Wait, because no change can be proposed now.
     Wait,
     /// Propose this entry.
     Propose(Box<Proposal>),
-    /// Transfer leadership; the change that needs that stays in the queue.
+    /// Transfer leadership, because the leader is to be removed. The change stays in the queue.
     TransferLeadership,
 }
 
@@ -79,7 +79,7 @@ impl Changes {
         }
     }
 
-    /// Adds a change. One of the leader's own, which has no response, is added once.
+    /// Queues a change. A change that the leader itself initiates has no responder, and is skipped if already pending.
     pub(crate) fn add(
         &mut self,
         change: ClusterChange,
@@ -94,6 +94,7 @@ impl Changes {
         if responder.is_none() && known.into_iter().any(|known| *known == change) {
             return;
         }
+
         if self.waiting.len() >= CHANGES_MAX {
             respond(responder, Err(Refusal::Busy));
             return;
@@ -119,6 +120,7 @@ impl Changes {
             let Some(waiting) = self.waiting.pop_front() else {
                 return Next::Wait;
             };
+
             if let ClusterChange::MayStop(id) = waiting.change
                 && self.is_other_stopping(id, configuration, liveness, now)
             {
@@ -126,6 +128,7 @@ impl Changes {
                 respond(waiting.responder, Err(Refusal::Unavailable(reason)));
                 continue;
             }
+
             let waited = now.saturating_sub(waiting.since);
             let liveness = liveness.confirmed_within(waited);
             let planned = plan(
@@ -135,6 +138,7 @@ impl Changes {
                 configuration,
                 &liveness,
             );
+
             let Waiting {
                 change, responder, ..
             } = waiting;
@@ -167,6 +171,7 @@ impl Changes {
                     continue;
                 }
             };
+
             return Next::Propose(Box::new(Proposal {
                 command,
                 steps,
@@ -221,7 +226,8 @@ impl Changes {
         });
     }
 
-    /// Records that the entry `index` was applied; `id` is that of its command if it is a membership entry.
+    /// Completes the proposed change once the log is applied up to its index. It succeeds if `id`, the applied command, is
+    /// its own.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
@@ -240,7 +246,7 @@ impl Changes {
         }
     }
 
-    /// Refuses all changes: this member is no longer the leader, but perhaps `leader` is.
+    /// Refuses all changes after a loss of leadership. Changes not yet proposed are referred to `leader`, if known.
     pub(crate) fn refuse_all(&mut self, leader: Option<&Member>) {
         if let Some(proposed) = self.proposed.take() {
             respond(proposed.responder, Err(Refusal::LeadershipLost));
@@ -269,7 +275,7 @@ pub(crate) fn not_leader(leader: Option<&Member>) -> Refusal {
 
 fn respond(responder: Option<ChangeResponder>, result: Result<(), Refusal>) {
     if let Some(responder) = responder {
-        // The client may have closed its connection.
+        // Ignore the error, because the client may have disconnected.
         let _ = responder.send(result);
     }
 }
@@ -296,7 +302,7 @@ pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
 /// Encodes the data of a membership entry: the steps, and the stamped command that goes with them.
 pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + 9 * steps.len() + stamped.len());
-    // A change has one or two steps.
+    // Store the count in one byte, because a change has only one or two steps.
     out.put_u8(u8::try_from(steps.len()).unwrap_or(u8::MAX));
     for step in steps {
         let (kind, id) = match *step {
@@ -307,6 +313,7 @@ pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
         out.put_u8(kind);
         out.put_u64(id);
     }
+
     out.put_slice(stamped);
     out.freeze()
 }
@@ -328,11 +335,12 @@ pub(crate) fn decode(mut entry: Bytes) -> Option<(Vec<Step>, Bytes)> {
     Some((steps, entry))
 }
 
-/// Returns whether an entry removes this member from Raft's configuration.
+/// Returns whether `entry` removes `member` from Raft's configuration.
 pub(crate) fn removes(entry: &Entry, member: u64) -> bool {
-    let is_change = entry.get_entry_type() != EntryType::EntryNormal;
-    let steps = is_change.then(|| decode(entry.context.clone())).flatten();
-    steps.is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
+    if entry.get_entry_type() == EntryType::EntryNormal {
+        return false;
+    }
+    decode(entry.context.clone()).is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
 }
 
 /// Applies the data of a membership entry to a configuration, without a Raft node. Returns none if Raft would refuse it.
@@ -340,6 +348,7 @@ pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes)
     let Configuration {
         voters, learners, ..
     } = configuration;
+
     for step in decode(entry)?.0 {
         let (Step::AddVoter(id) | Step::AddLearner(id) | Step::Remove(id)) = step;
         voters.retain(|other| *other != id);
@@ -349,8 +358,10 @@ pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes)
             Step::AddLearner(_) => learners.push(id),
             Step::Remove(_) => {}
         }
+        // Fail if no voter remains, as Raft does.
         voters.first()?;
     }
+
     voters.sort_unstable();
     learners.sort_unstable();
     Some(())

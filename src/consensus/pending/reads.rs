@@ -4,8 +4,7 @@
 //! reads of its query and of all earlier ones, however late it is. Each query has a new context, so that no response can
 //! confirm a read that arrived after its query was sent.
 //!
-//! At the leader the queries of followers wait together with its own reads, and share its next query, for which it asks the
-//! followers whether it still leads.
+//! The leader batches its followers' queries with its own reads, and confirms them all with one round of heartbeats.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::response::Refused;
 use crate::consensus::settings::Settings;
 
-/// Heartbeat intervals after which a pending query is followed by another: queries are dropped silently.
+/// Heartbeat intervals after which an unanswered query is retried, because queries can be dropped silently.
 const RETRY_HEARTBEATS: u32 = 2;
 
 /// The pending reads of one member.
@@ -31,7 +30,7 @@ pub(crate) struct PendingReads {
     queries: u64,
     /// Reads that are not part of a query yet.
     waiting: Vec<PendingRead>,
-    /// At the leader: the contexts of the queries of followers that are not part of a query yet.
+    /// The followers' queries that wait for the leader's next query.
     waiting_followers: Followers,
     /// The pending queries, oldest first; each is dropped after `timeout`.
     in_flight: VecDeque<ReadIndexQuery>,
@@ -61,7 +60,7 @@ struct ReadIndexQuery {
 }
 
 impl PendingReads {
-    /// Creates an empty set.
+    /// Creates an empty set of pending reads.
     pub(crate) fn new(settings: &Settings) -> Self {
         Self {
             member: settings.member,
@@ -78,7 +77,7 @@ impl PendingReads {
         }
     }
 
-    /// Adds a read.
+    /// Queues a read for the next read-index query.
     pub(crate) fn add(&mut self, responder: oneshot::Sender<Result<(), Refused>>, now: Duration) {
         self.waiting.push(PendingRead {
             responder,
@@ -86,7 +85,8 @@ impl PendingReads {
         });
     }
 
-    /// Adds the query of a follower at the leader, or the one for which the leader holds writes.
+    /// Attaches a follower's query to the leader's next query. The leader passes its own id to confirm writes that it holds
+    /// back.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }
@@ -103,14 +103,16 @@ impl PendingReads {
 
     /// Returns when the next query is due in `term`; `None` if none is needed.
     pub(crate) fn query_due_at(&self, term: u64) -> Option<Duration> {
-        let delay =
-            if self.needs_probe || !self.waiting.is_empty() || !self.waiting_followers.is_empty() {
-                self.round_trip.hold(self.latency)
-            } else if self.in_flight.iter().any(|query| !query.reads.is_empty()) {
-                self.retry_after
-            } else {
-                return None;
-            };
+        let has_new_requests =
+            self.needs_probe || !self.waiting.is_empty() || !self.waiting_followers.is_empty();
+        let delay = if has_new_requests {
+            self.round_trip.hold(self.latency)
+        } else if self.in_flight.iter().any(|query| !query.reads.is_empty()) {
+            self.retry_after
+        } else {
+            return None;
+        };
+
         let last = self.in_flight.back().filter(|last| last.term == term);
         Some(last.map_or(Duration::ZERO, |last| last.at + delay))
     }
@@ -120,12 +122,14 @@ impl PendingReads {
         if now < self.query_due_at(term)? {
             return None;
         }
+
         self.needs_probe = false;
         self.queries += 1;
         let mut context = BytesMut::with_capacity(16);
         context.put_u64(self.member.get());
         context.put_u64(self.queries);
         let context = context.freeze();
+
         let reads = std::mem::take(&mut self.waiting);
         let followers = std::mem::take(&mut self.waiting_followers);
         self.in_flight.push_back(ReadIndexQuery {
@@ -138,8 +142,8 @@ impl PendingReads {
         Some(context)
     }
 
-    /// Handles the response to a query of this term: `index` covers all that was committed when the query was sent. Returns the
-    /// queries of followers that it covers as well.
+    /// Confirms the query with this `context`, and all earlier ones, at the commit index `index`. Returns the followers'
+    /// queries that were attached to them.
     pub(crate) fn confirm(
         &mut self,
         context: &[u8],
@@ -167,7 +171,7 @@ impl PendingReads {
             .extract_if(.., |(needed, _)| *needed <= index);
         batch_wakeups(Waiter::Request, || {
             for read in released.flat_map(|(_, reads)| reads) {
-                // The client may have disconnected.
+                // Ignore the error, because the client may have disconnected.
                 let _ = read.responder.send(Ok(()));
             }
         });
@@ -179,12 +183,14 @@ impl PendingReads {
         let is_late = |since| now.saturating_sub(since) >= self.timeout;
         let in_flight = self.in_flight.iter_mut().map(|query| &mut query.reads);
         let confirmed = self.confirmed.iter_mut().map(|(_, reads)| reads);
+
         for reads in in_flight.chain(confirmed).chain([&mut self.waiting]) {
             for read in reads.extract_if(.., |read| is_late(read.since)) {
                 let _ = read.responder.send(Err(reason));
                 count += 1;
             }
         }
+
         self.in_flight.retain(|query| !is_late(query.at));
         self.confirmed.retain(|(_, reads)| !reads.is_empty());
         count

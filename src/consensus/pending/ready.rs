@@ -15,18 +15,18 @@ pub(crate) struct PendingReadies {
 
 /// One `Ready` that waits for the disk.
 pub(crate) struct PendingReady {
-    /// The raft crate's number of it.
+    /// The sequence number that the raft crate gave the `Ready`.
     pub(crate) number: u64,
-    /// Whether it has anything to write.
+    /// Whether the `Ready` has anything to write to the WAL.
     pub(crate) has_write: bool,
-    /// Whether it changes term or vote: until that is on disk this member must not send in that term.
+    /// Whether the `Ready` changes the term or vote. This member must not send in the new term until that is synced.
     pub(crate) has_vote: bool,
-    /// The messages that may be sent only once it is on disk.
+    /// The messages that may be sent only after the `Ready` is synced.
     pub(crate) messages: Vec<Message>,
 }
 
 impl PendingReadies {
-    /// Adds a `Ready`.
+    /// Appends a `Ready`, which must be newer than all pending ones.
     pub(crate) fn add(&mut self, ready: PendingReady) {
         self.pending.push_back(ready);
     }
@@ -42,9 +42,9 @@ impl PendingReadies {
         writes.next().map(|ready| ready.number)
     }
 
-    /// Records that all writes up to `number` are on disk. Returns the highest number that is persisted now and the messages
-    /// that may be sent; none if no number was added. With 0, only `Ready`s without writes that have no write before them
-    /// are released.
+    /// Removes the `Ready`s that are durable once the writes up to `number` are synced. Returns the highest removed number
+    /// and the messages that may now be sent, or `None` if nothing was removed. A `number` of 0 releases only leading
+    /// `Ready`s that have nothing to write.
     pub(crate) fn take_persisted(&mut self, number: u64) -> Option<(u64, Vec<Message>)> {
         let mut reached = None;
         let mut messages = Vec::new();

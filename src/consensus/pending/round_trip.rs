@@ -1,4 +1,4 @@
-//! Tells network delay from load.
+//! Estimation of the network round trip, to distinguish network delay from load.
 //!
 //! Batching saves work while disks or CPUs are busy, and only adds latency while a response is in transit. Read-index
 //! queries reach a quorum without touching a disk, so the fastest recent one measures the network alone.

@@ -1,8 +1,8 @@
 //! The live watches of this member. The store's [`WatcherIndex`] finds the watchers of an event; this file
 //! delivers it to them.
 //!
-//! A long poll leaves the index with its event, so nothing depends on when it receives it. If there are many, they receive it in
-//! slices, between which the driver handles other inputs.
+//! A long poll is unregistered as soon as its event occurs, so delivery can safely be deferred. Many long polls are served in
+//! batches, between which the driver handles other inputs.
 
 use std::sync::Arc;
 
@@ -63,8 +63,9 @@ impl Subscriptions {
         let after = store.index() + 1;
         let from = since.filter(|&since| since != 0).unwrap_or(after);
         let found = search_history(store, position, &interest, stream, from);
+
         match found.rest {
-            // All of the history is searched.
+            // Switch to live events, because the search has reached the end of the history.
             WatchRest::MoreHistory(next) if next == after => StartedWatch {
                 rest: WatchRest::Live(self.add_live(interest, stream, from.max(after))),
                 ..found
@@ -79,6 +80,7 @@ impl Subscriptions {
         batch_wakeups(Waiter::Stream, || {
             deliveries.extend(events.filter_map(|event| self.send_to_streams(event)))
         });
+
         batch_wakeups(Waiter::LongPoll, || {
             deliveries
                 .into_iter()
@@ -87,7 +89,7 @@ impl Subscriptions {
         self.publish_count();
     }
 
-    /// Sends an event to the next slice of its watchers.
+    /// Sends an event to the next batch of the long polls that wait for it.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         batch_wakeups(Waiter::LongPoll, || self.send_slice(delivery));
     }
@@ -97,14 +99,14 @@ impl Subscriptions {
         batch_wakeups(Waiter::Stream, || {
             for Subscriber { events, .. } in self.index.subscribers() {
                 if events.capacity() == events.max_capacity() {
-                    // The client may have disconnected.
+                    // Ignore the error, because the client may have disconnected.
                     let _ = events.try_send(WatchNotice::RulesChanged);
                 }
             }
         });
     }
 
-    /// Ends a watch.
+    /// Unregisters a watch, and updates the metric.
     pub(crate) fn remove(&mut self, id: &WatcherId) {
         self.index.remove(id.number, &id.path);
         self.publish_count();
@@ -116,12 +118,13 @@ impl Subscriptions {
         self.publish_count();
     }
 
-    /// Sends an event to its streams. Returns its long polls, if it has any.
+    /// Sends an event to the matching streams. Returns the pending delivery to the matching long polls, if there are any.
     fn send_to_streams(&mut self, event: Arc<Event>) -> Option<Delivery> {
         let ended = self.index.extract_matches(&event, |subscriber| {
             if !subscriber.stream {
                 return true;
             }
+
             // A full queue means that the stream lagged too far behind: dropping its sender ends it after
             // the queued events.
             let sent = subscriber
@@ -132,6 +135,7 @@ impl Subscriptions {
             }
             sent.is_err()
         });
+
         let long_polls = ended.into_iter().filter(|subscriber| !subscriber.stream);
         let watchers: Vec<_> = long_polls.map(|subscriber| subscriber.events).collect();
         let watchers = watchers.into_iter();
@@ -140,11 +144,12 @@ impl Subscriptions {
 
     fn send_slice(&self, mut delivery: Delivery) {
         for watcher in delivery.watchers.by_ref().take(SLICE) {
-            // The client may have disconnected.
+            // Ignore the error, because the client may have disconnected.
             let _ = watcher.try_send(WatchNotice::Event(delivery.event.clone()));
         }
+
         if delivery.watchers.len() > 0 {
-            // If the driver stops, the watches end without the event, and their clients resume before it.
+            // Queue the rest behind other inputs. If the driver stops first, the clients get the event when they resume.
             (self.tasks)(WatchTask::Deliver(delivery));
         }
     }
@@ -156,11 +161,13 @@ impl Subscriptions {
     fn add_live(&mut self, interest: Interest, stream: bool, since: u64) -> LiveWatch {
         let number = self.next_id;
         self.next_id += 1;
-        // A long poll needs a slot for its event behind a notice about the rules.
+
+        // Give a long poll two slots, so that its event still fits behind a `RulesChanged` notice.
         let (events, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 2 });
         self.index
             .add(number, &interest, since, Subscriber { events, stream });
         self.publish_count();
+
         let id = WatcherId {
             number,
             path: interest.path,
@@ -169,8 +176,8 @@ impl Subscriptions {
     }
 }
 
-/// Returns the next events of the history for a watch, from index `from` on. There may be more, from the next index of the
-/// store on at least, unless the watch is done.
+/// Returns the next matching events of the history from index `from` on. Unless the watch is done, the result also has the
+/// index at which to continue.
 pub(crate) fn search_history(
     store: &Store,
     position: Position,
@@ -187,6 +194,7 @@ pub(crate) fn search_history(
         Ok(past) => (Ok(past.events), WatchRest::Done),
         Err(error) => (Err(error), WatchRest::Done),
     };
+
     StartedWatch {
         position,
         past,

@@ -14,8 +14,8 @@ use crate::consensus::response::{Refused, Responder};
 use crate::consensus::settings::Settings;
 use crate::store::CommandId;
 
-/// Minimum time after which a follower forwards a write again. With slow heartbeats it is ten intervals, up to the election
-/// timeout.
+/// Minimum time before a follower forwards a write again. With slow heartbeats, the delay grows to ten heartbeat intervals,
+/// up to the election timeout.
 const FORWARD_RETRY: Duration = Duration::from_secs(1);
 
 /// The pending writes of one member.
@@ -25,23 +25,23 @@ pub(crate) struct PendingWrites {
     retry_after: Duration,
     /// The sequence number of the next command.
     next: u64,
-    /// By sequence number.
+    /// The pending writes, by sequence number.
     pending: BTreeMap<u64, PendingWrite>,
-    /// All writes below this sequence number were sent at least once.
+    /// The first sequence number that has not been sent to a leader yet.
     first_new: u64,
 }
 
 struct PendingWrite {
     write: Write,
     since: Duration,
-    /// The term and the time at which it was last sent to the leader.
+    /// The term and time at which the write was last sent to a leader.
     sent: Option<(u64, Duration)>,
-    /// Whether it was sent before that: then it may be applied even if the last attempt failed.
+    /// Whether there was an earlier attempt, which may be applied even if the last one failed.
     sent_before: bool,
 }
 
 impl PendingWrites {
-    /// Creates an empty set.
+    /// Creates an empty set of pending writes.
     pub(crate) fn new(settings: &Settings) -> Self {
         let next = settings.first_id();
         Self {
@@ -56,7 +56,7 @@ impl PendingWrites {
         }
     }
 
-    /// Returns the id for a command of this member that is not a pending write.
+    /// Allocates the next command id of this member.
     pub(crate) fn next_id(&mut self) -> CommandId {
         let id = CommandId {
             member: self.member,
@@ -66,7 +66,7 @@ impl PendingWrites {
         id
     }
 
-    /// Adds a write.
+    /// Assigns an id to a write, and queues it for the leader.
     pub(crate) fn add(&mut self, write: Write, now: Duration) {
         let id = self.next_id();
         let pending = PendingWrite {
@@ -96,6 +96,7 @@ impl PendingWrites {
             Some((then, _)) if then != term => true,
             Some((_, at)) => !leads && now.saturating_sub(at) >= self.retry_after,
         };
+
         let writes = self.pending.iter_mut().filter(|(_, write)| is_due(write));
         writes
             .map(|(&sequence, write)| write.forward(CommandId { member, sequence }, term, now))
@@ -132,13 +133,14 @@ impl PendingWrites {
             }
             match &pending.write.overdue {
                 Some(overdue) if pending.may_be_applied() => {
-                    // The first report is enough.
+                    // Ignore a full channel, because the caller needs only the first report.
                     let _ = overdue.try_send(pending.refusal(disk));
                     false
                 }
                 Some(_) | None => true,
             }
         };
+
         for (_, pending) in self.pending.extract_if(.., is_refused) {
             let refused = pending.refusal(disk);
             pending.write.responder.refuse(refused);
@@ -158,7 +160,7 @@ impl PendingWrite {
         self.sent.is_some() || self.sent_before
     }
 
-    /// Returns the refusal at its timeout.
+    /// Returns the error to report when this write times out.
     fn refusal(&self, disk: DiskStatus) -> Refused {
         match disk {
             DiskStatus::Full if !self.may_be_applied() => Refused::DiskFull,

@@ -20,39 +20,39 @@ pub struct Condition {
     pub index: Option<u64>,
 }
 
-/// A change of the tree, validated. A time to live is still a duration.
+/// A validated change of the store. TTLs are relative, and become deadlines when the command is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Create or replace (`PUT`); a directory is never replaced.
     Set {
-        /// The key.
+        /// The key to create or replace.
         path: Path,
-        /// Its content.
+        /// The new node's content: a value or a directory.
         content: Content,
-        /// Its time to live; none for no limit.
+        /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
     /// Create, and fail if it exists (`PUT prevExist=false`).
     Create {
-        /// The key.
+        /// The key to create.
         path: Path,
-        /// Its content.
+        /// The new node's content: a value or a directory.
         content: Content,
-        /// Its time to live; none for no limit.
+        /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
     /// Create a node whose name sorts after all earlier ones (`POST`).
     CreateInOrder {
         /// The directory of the new node.
         directory: Path,
-        /// Its content.
+        /// The new node's content: a value or a directory.
         content: Content,
-        /// Its time to live; none for no limit.
+        /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
     /// Change an existing node (`PUT prevExist=true`).
     Update {
-        /// The key.
+        /// The key to update, which must exist.
         path: Path,
         /// The new value; for a directory it must be empty or absent.
         value: Option<Bytes>,
@@ -64,18 +64,18 @@ pub enum Command {
     /// Set the time to live of a node and keep its value (`refresh=true`), without an event for watchers and
     /// history. The index increases, and with it a file's modifiedIndex, as in etcd 2.x.
     Refresh {
-        /// The key.
+        /// The key whose time to live is set.
         path: Path,
-        /// The condition, besides that the node exists.
+        /// The value or index that the node must have, if any.
         condition: Condition,
         /// The new time to live; none for no limit.
         ttl: Option<Duration>,
     },
     /// Replace a file's value if the condition holds; with an empty condition, create the file if it is missing.
     CompareAndSwap {
-        /// The key.
+        /// The key of the file to replace.
         path: Path,
-        /// The condition.
+        /// The value or index that the file must have.
         condition: Condition,
         /// The new value.
         value: Bytes,
@@ -84,7 +84,7 @@ pub enum Command {
     },
     /// Remove a file, or a directory if that is allowed.
     Delete {
-        /// The key.
+        /// The key to remove.
         path: Path,
         /// Whether an empty directory may be removed (`dir=true`).
         directory: bool,
@@ -93,9 +93,9 @@ pub enum Command {
     },
     /// Remove a file if the condition holds.
     CompareAndDelete {
-        /// The key.
+        /// The key of the file to remove.
         path: Path,
-        /// The condition.
+        /// The value or index that the file must have.
         condition: Condition,
     },
     /// Apply several operations in one step.
@@ -104,25 +104,25 @@ pub enum Command {
     Once {
         /// The idempotency key.
         key: Bytes,
-        /// The command.
+        /// The command to apply at most once.
         command: Box<Command>,
     },
-    /// Apply a command on keys, unless what a member allowed it by has changed since: a member that is behind would let
-    /// anyone write by old rules.
+    /// Apply a command on keys only if the state that authorized it is unchanged. Otherwise a lagging member could allow
+    /// writes under outdated access rules.
     Checked {
         /// The authorization to recheck at apply time.
         check: Check,
-        /// The command.
+        /// The command to apply if the authorization still holds.
         command: Box<Command>,
     },
     /// Remove the nodes whose deadline is at or before the entry's stamp; proposed by the leader.
     Expire,
     /// Advance the cluster's clock to the entry's stamp, so that it survives a restart of all members.
     Tick,
-    /// Set what wall clocks showed when the cluster's clock read zero: at founding, and when the leader finds it to be
+    /// Set the offset between the cluster's clock and wall time. Proposed at founding, and when the leader finds the offset
     /// wrong, for example after all members were stopped for a while.
     SetWallClock {
-        /// That time.
+        /// The wall time at which the cluster's clock read zero.
         zero: WallTime,
     },
     /// Add a member, or change its addresses: writes `/_etcd/machines/NAME`.
@@ -138,7 +138,7 @@ pub enum Command {
     ReplaceMember {
         /// The id of the member that leaves.
         old: MemberId,
-        /// The member that takes its place.
+        /// The member that replaces `old`.
         member: Member,
     },
     /// Set the cluster's settings: writes `/_etcd/config`.
@@ -152,7 +152,7 @@ pub enum Command {
 /// The state on which the authorization of a write relies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// [`Store::access_hash`](super::Store::access_hash) at that time.
+    /// The [`Store::access_hash`](super::Store::access_hash) under which the write was authorized.
     pub rules: u64,
     /// The kind of node that must still be absent, because the caller may not change it.
     pub absent: Absent,
@@ -161,16 +161,16 @@ pub struct Check {
 /// The kind of node whose absence a check relies on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
-    /// Anything may be there.
+    /// The key may hold any kind of node.
     Nothing,
-    /// A directory.
+    /// The key must not be a directory.
     Directory,
-    /// A value.
+    /// The key must not be a file.
     Value,
 }
 
 impl Command {
-    /// The key of a client's command that has one: for [`Command::CreateInOrder`], the directory.
+    /// Returns the key of a single-key command, or the directory for [`Command::CreateInOrder`].
     pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Set { path, .. }
@@ -197,8 +197,8 @@ impl Command {
         }
     }
 
-    /// Whether it needs space: it creates a key or changes a value. An alarm stops these commands; deletes, expiry and
-    /// new times to live continue.
+    /// Returns whether the command creates a key or changes a value. An alarm stops such commands, while deletes, expiry and
+    /// TTL refreshes continue.
     pub fn needs_space(&self) -> bool {
         match self {
             Self::Set { .. }
@@ -223,7 +223,7 @@ impl Command {
         }
     }
 
-    /// Whether it is of a kind that members send to the leader. Only the leader makes the others.
+    /// Returns whether members may forward this kind of command to the leader. Only the leader creates the other kinds.
     pub fn is_from_client(&self) -> bool {
         match self {
             Self::Set { .. }
@@ -256,7 +256,7 @@ impl Command {
 pub struct CommandId {
     /// The member that accepted the request.
     pub member: MemberId,
-    /// The number of its start in the upper 24 bits; in the lower 40 a counter, which begins at a random number.
+    /// The member's boot count in the upper 24 bits, and a counter with a random start in the lower 40.
     pub sequence: u64,
 }
 
@@ -265,9 +265,9 @@ pub struct CommandId {
 pub struct Stamped {
     /// The leader's reading of the cluster's clock when it appended the entry.
     pub stamp: ClusterTime,
-    /// Its id; none for the leader's own commands.
+    /// The id for deduplication; `None` for the leader's own commands.
     pub id: Option<CommandId>,
-    /// The command.
+    /// The command to apply.
     pub command: Command,
 }
 
@@ -276,7 +276,7 @@ pub struct Stamped {
 pub(crate) enum LogEntry {
     /// A command of version 1.
     Command(Stamped),
-    /// A raise of the cluster version.
+    /// An increase of the cluster version.
     Raise {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -331,7 +331,7 @@ pub(crate) enum LogEntry {
         member: MemberId,
         urls: Vec<String>,
     },
-    /// An apply, an undo, or a change of the tracking.
+    /// A command of the change history: applying or undoing a change, or setting which keys are tracked.
     History {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -360,7 +360,7 @@ impl LogEntry {
         }
     }
 
-    /// Returns its author if it has one, and the entry without it.
+    /// Splits the entry into its author, if any, and the inner entry.
     pub(crate) fn split_author(&self) -> (Option<&Author>, &Self) {
         if let Self::Authored { author, entry } = self {
             return (Some(author), entry);
@@ -382,7 +382,7 @@ pub(crate) struct KeyRenewals {
 /// The command that stores a decision of the coordinator. It has no effect unless all its conditions hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FleetDecision {
-    /// The term of the leader that has decided, which must be the term of the entry.
+    /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
     /// The keys that must have a TTL or a lease, in either keyspace and without a leading slash.
     pub(crate) required_announcements: Vec<String>,
@@ -396,7 +396,7 @@ pub(crate) struct FleetDecision {
 /// An administrative action, which is recorded if its command succeeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminAction {
-    /// Whether it needs less than root.
+    /// Whether the action is allowed without the root role.
     pub(super) is_routine: bool,
     pub(super) action: String,
     pub(super) subject: String,
@@ -408,6 +408,6 @@ pub(crate) struct AdminAction {
 pub(crate) struct VersionRaise {
     /// The new version.
     pub(crate) version: ClusterVersion,
-    /// The members that reported support for it. The command fails if the cluster has any other.
+    /// The members that reported support for the new version. The command fails if the cluster has any other member.
     pub(crate) members: Vec<MemberId>,
 }

@@ -6,16 +6,16 @@ use super::Path;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} ({cause}) [{}, index {index}]", .code.message(), .code.number())]
 pub struct Error {
-    /// The code.
+    /// The v2 error code.
     pub code: Code,
     /// The cause; usually a key.
     pub cause: String,
-    /// The store's index at that time.
+    /// The store's index when the error occurred.
     pub index: u64,
 }
 
 impl Error {
-    /// An error about the key `path`, at the store's index `index`.
+    /// Creates an error about the key `path`, at the store's index `index`.
     pub(super) fn at(code: Code, path: &Path, index: u64) -> Self {
         Self {
             code,
@@ -39,15 +39,15 @@ pub enum Code {
     NotDirectory = 104,
     /// The key exists already.
     NodeExists = 105,
-    /// The key is one of the cluster itself.
+    /// The key is reserved for the cluster's own use.
     Reserved = 106,
     /// The root cannot be changed.
     RootReadOnly = 107,
     /// The directory is not empty.
     DirectoryNotEmpty = 108,
-    /// Access control does not allow it.
+    /// Access control denies the request.
     Unauthorized = 110,
-    /// It is not allowed for this caller, for another reason than access control.
+    /// The request is forbidden for a reason other than access control.
     Forbidden = 111,
     /// A conditional request with an empty `prevValue`.
     PrevValueRequired = 201,
@@ -104,18 +104,19 @@ impl Code {
         Self::RulesChanged,
     ];
 
-    /// The code with this number.
+    /// Returns the code with this number.
     pub(super) fn from_number(number: u64) -> Option<Self> {
-        let mut all = Self::ALL.into_iter();
-        all.find(|code| u64::from(code.number()) == number)
+        Self::ALL
+            .into_iter()
+            .find(|code| u64::from(code.number()) == number)
     }
 
-    /// The number in responses.
+    /// Returns the `errorCode` of a response with this code.
     pub fn number(self) -> u16 {
         self as u16
     }
 
-    /// The message in responses.
+    /// Returns the `message` of a response with this code.
     pub fn message(self) -> &'static str {
         match self {
             Self::KeyNotFound => "Key not found",

@@ -5,64 +5,64 @@ use super::{ClusterTime, Path, Value};
 /// The action of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A read.
+    /// The node was read.
     Get,
-    /// Created or replaced.
+    /// The node was created or replaced.
     Set,
-    /// Created.
+    /// The node was created at a key that did not exist.
     Create,
-    /// Changed.
+    /// The value or TTL of an existing node was changed.
     Update,
-    /// Removed.
+    /// The node was removed.
     Delete,
-    /// Replaced because the condition matched.
+    /// The file was replaced because the condition matched.
     CompareAndSwap,
-    /// Removed because the condition matched.
+    /// The file was removed because the condition matched.
     CompareAndDelete,
-    /// Removed because its time to live ended.
+    /// The node was removed because its time to live ended.
     Expire,
 }
 
 /// A node as shown in an event, without the nodes below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
-    /// Its key.
+    /// The node's key.
     pub path: Path,
-    /// Its value; none for a directory, and for a removed node.
+    /// The file's value; `None` for a directory or a removed node.
     pub value: Option<Value>,
-    /// Whether it is, or was, a directory.
+    /// Whether the node is, or was, a directory.
     pub directory: bool,
-    /// The time at which it expires, on the cluster's clock.
+    /// The time at which the node expires, on the cluster's clock.
     pub deadline: Option<ClusterTime>,
     /// The seconds left at the time of the event, rounded up; 0 is not shown. Negative if the node is overdue, because
     /// no leader removed it.
     pub ttl: i64,
-    /// The index of its last change.
+    /// The store index of the node's last change.
     pub modified: u64,
-    /// The index of its creation.
+    /// The store index at which the node was created.
     pub created: u64,
 }
 
 /// A change of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The action.
+    /// The kind of change.
     pub action: Action,
     /// The node afterwards; its `modified` is the event's index.
     pub node: NodeView,
-    /// The node before, if there was one. In a box, because most keys in a history are new.
+    /// The node before the change, if it existed. It is boxed to save memory, because most events have none.
     pub prev_node: Option<Box<NodeView>>,
     /// The keys below `node` that were removed with it, sorted; watchers of those receive the event too.
     pub removed: Box<[Path]>,
 }
 
 impl Event {
-    /// The store's index of this change.
+    /// Returns the store's index of this change.
     pub fn index(&self) -> u64 {
         self.node.modified
     }
 
-    /// Whether it created a node: answered with 201 instead of 200.
+    /// Returns whether the event created a node, in which case the HTTP status is 201 instead of 200.
     pub fn created(&self) -> bool {
         match self.action {
             Action::Create => true,

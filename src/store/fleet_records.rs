@@ -7,31 +7,31 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OwnRecords, StepTrust, TurnNews, View,
 };
 
-/// The records in the form of the cluster's version.
+/// The records of rollouts and drains, in the representation that the cluster version uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FleetRecords {
-    /// Up to version 5, each member runs the rules when it applies an entry.
+    /// The records up to version 5, where each member runs the rollout rules when it applies an entry.
     Legacy(Records),
-    /// From version 6 on, members store what the leader has decided.
+    /// The records from version 6 on, where members only store what the leader has decided.
     Table(RecordTable),
 }
 
 /// One host's hook in a rollout.
 #[derive(Clone, Copy)]
 pub(crate) struct RegisteredHook<'a> {
-    /// Its keys, other than the one that names the rollout.
+    /// The hook's keys, other than the key that names the rollout.
     pub(crate) keys: &'a [String],
-    /// The labels of the keys that hold its templates.
+    /// The labels of the keys that hold the hook's templates.
     pub(crate) source_keys: &'a [String],
     pub(crate) recursive: bool,
     pub(crate) trust: StepTrust,
     pub(crate) has_failed: bool,
     pub(crate) has_turn: bool,
-    /// The run of the host's daemon that has the turn.
+    /// The id of the daemon process that holds the hook's turn.
     pub(crate) holder: Option<u64>,
 }
 
-/// The queue of turns and reboots at one moment.
+/// A snapshot of the queue in which hosts wait to apply a change or to reboot.
 pub(crate) enum FleetQueue<'a> {
     Legacy(TurnQueue<'a>),
     Table(Queue<'a>),
@@ -60,7 +60,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the number of changes, plus one.
+    /// Returns the revision of the records, which starts at 1 and increases with each change.
     pub(crate) fn revision(&self) -> u64 {
         match self {
             Self::Legacy(records) => records.revision,
@@ -105,7 +105,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that others may wait for outside a rollout: for an absence, a queued reboot or an instance.
+    /// Lists the hosts that can block others outside a rollout: those with a recorded absence, a queued reboot or a service
+    /// instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -162,7 +163,7 @@ impl FleetRecords {
         })
     }
 
-    /// Returns the halt that keeps a client, which takes no part in the rollout, from a view.
+    /// Returns the halt, if any, that forbids applying `view` for a client that does not take part in the rollout.
     pub(crate) fn find_halt(&self, group: &Group, host: &str, view: &View) -> Option<Obstacle> {
         match self {
             Self::Legacy(records) => records.rollouts.get(group)?.find_halt(host, view),
@@ -181,7 +182,7 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the further keys of the hooks that have caused the present and the ended halt of a rollout.
+    /// Lists the additional keys of the hooks that caused a rollout's active or ended halts.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records
@@ -201,7 +202,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the view that a new host applies during a halt.
+    /// Returns the last good version of the keys, which a new host applies while the rollout is halted.
     pub(crate) fn find_last_good(&self, group: &Group, host: &str) -> Option<&View> {
         match self {
             Self::Legacy(records) => {
@@ -215,7 +216,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the view that last succeeded on a whole rollout. It is known from cluster version 6 on.
+    /// Returns the last version of the keys that succeeded across the whole rollout; `None` below cluster version 6.
     pub(crate) fn find_proven(&self, group: &Group) -> Option<&View> {
         match self {
             Self::Legacy(_) => None,
@@ -223,7 +224,7 @@ impl FleetRecords {
         }
     }
 
-    /// Evaluates the queue, which costs in proportion to the number of hosts.
+    /// Builds the queue of waiting hooks and reboots, in time proportional to the number of hosts.
     pub(crate) fn to_queue<'a>(&'a self, list_announced: ListAnnounced<'a>) -> FleetQueue<'a> {
         match self {
             Self::Legacy(records) => FleetQueue::Legacy(TurnQueue::new(records, list_announced)),
@@ -238,7 +239,8 @@ impl FleetRecords {
         }
     }
 
-    /// Prepares for the hosts of a lost history, after a restore has skipped to this index and revision.
+    /// Adjusts the records after a restore that skipped to this index and revision, since hosts may have applied changes that
+    /// were lost.
     pub(super) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         match self {
             Self::Legacy(records) => records.recover(v2_index, v3_revision),
@@ -299,7 +301,7 @@ impl FleetQueue<'_> {
         }
     }
 
-    /// Returns the reason why a waiter may not begin.
+    /// Returns what blocks a host's waiting hook or, without a group, its reboot.
     pub(crate) fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
         match self {
             Self::Legacy(queue) => queue.find_obstacle(host, group),

@@ -1,4 +1,4 @@
-//! The last change of a key that its watchers have been told about.
+//! Lookup of a key's last change in the watch history.
 
 use super::{Interest, Path, SCAN_MAX, Store};
 use crate::api::Api;

@@ -1,4 +1,4 @@
-//! The tree and the access rules of a store that continues one of etcd. `mvcc/load.rs` has its keyspace.
+//! Import of etcd's v2 tree and access rules into a new store. `mvcc/load.rs` imports the v3 keyspace.
 
 use std::sync::Arc;
 
@@ -7,9 +7,9 @@ use super::{ClusterTime, Error, History, Path, Store, Value, reserved};
 use crate::access::Rules;
 use crate::access::ranges::Grants;
 
-/// A file or a directory of etcd.
+/// A file or directory imported from etcd.
 pub(crate) struct LoadedNode<'a> {
-    /// None for a directory.
+    /// The file's value; `None` for a directory.
     pub(crate) value: Option<&'a str>,
     pub(crate) created: u64,
     pub(crate) modified: u64,
@@ -17,17 +17,17 @@ pub(crate) struct LoadedNode<'a> {
 }
 
 impl Store {
-    /// Sets the index of an unused tree. The events before it are not in the history.
+    /// Sets the index at which a new store continues, with an empty event history.
     pub(crate) fn continue_at_index(&mut self, index: u64) {
         self.index = index;
         self.history = History::new(self.history.limits(), index);
     }
 
-    /// Adds a node with its indexes, unless its key is one of the cluster itself.
+    /// Adds an imported node with its original indexes. Keys that are internal to the cluster are skipped.
     ///
     /// # Errors
     ///
-    /// One of its parents is a file.
+    /// One of the node's parents is a file.
     pub(crate) fn load_node(&mut self, path: Path, node: &LoadedNode<'_>) -> Result<(), Error> {
         if !reserved::is_internal(&path) {
             let created = node.created.saturating_sub(1);

@@ -1,4 +1,4 @@
-//! The tree of keys: pure, deterministic, and the same on every member.
+//! The replicated store. This module does no I/O and is deterministic, so every member reaches the same state.
 //!
 //! A [`Stamped`] command goes into [`Store::apply`], an [`Event`] or an [`Error`] comes out. In reading
 //! order:
@@ -113,14 +113,14 @@ pub struct Size {
     pub bytes: usize,
     /// The number of events in the history.
     pub events: usize,
-    /// Their size in bytes.
+    /// The size of the events in the history, in bytes.
     pub event_bytes: usize,
     /// The lowest index at which a watch can start.
     pub oldest_index: u64,
 }
 
 impl Store {
-    /// An empty store of cluster version 1, before the first command.
+    /// Creates an empty store of cluster version 1, before the first command.
     pub fn new(limits: HistoryLimits) -> Self {
         Self {
             version: ClusterVersion::V1,
@@ -149,12 +149,12 @@ impl Store {
         self.version
     }
 
-    /// The index of the last change.
+    /// Returns the index of the last change.
     pub fn index(&self) -> u64 {
         self.index
     }
 
-    /// The cluster's clock as of the last applied entry.
+    /// Returns the cluster's clock as of the last applied entry.
     pub fn clock(&self) -> ClusterTime {
         self.clock
     }
@@ -165,22 +165,22 @@ impl Store {
         self.wall_clock_zero
     }
 
-    /// The next deadline of a key or directory; a [`Command::Expire`] with that stamp or a later one removes it.
+    /// Returns the next deadline of a key or directory; a [`Command::Expire`] with that stamp or a later one removes it.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         self.tree.next_deadline().map(|&(deadline, _)| deadline)
     }
 
-    /// The next deadline after `time`.
+    /// Returns the next deadline after `time`.
     pub fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
         self.tree.next_deadline_after(time)
     }
 
-    /// The members, by id.
+    /// Returns the members, ordered by id.
     pub fn members(&self) -> impl Iterator<Item = &Member> {
         self.members.entries().map(|entry| &entry.member)
     }
 
-    /// Returns the client URLs of a member that advertises several; none for any other.
+    /// Returns a member's client URLs if it advertises several, and otherwise an empty slice.
     pub(crate) fn client_urls(&self, id: MemberId) -> &[String] {
         self.members
             .client_urls()
@@ -188,23 +188,22 @@ impl Store {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// Whether this id is that of a removed member, which is never used again. About the last thousand are
-    /// remembered.
+    /// Returns whether `id` belongs to a removed member. Such ids are never reused; about a thousand are remembered.
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.applied.is_closed(id)
     }
 
-    /// The ids of the removed members.
+    /// Returns the ids of the removed members.
     pub fn removed_ids(&self) -> impl Iterator<Item = MemberId> {
         self.applied.closed()
     }
 
-    /// Users and roles, and whether access control is enabled.
+    /// Returns the access rules: users, roles, and whether access control is enabled.
     pub fn access(&self) -> &Arc<Rules> {
         &self.access
     }
 
-    /// A hash of these rules, which all members compute the same way.
+    /// Returns a hash of the access rules, which is the same on all members.
     pub fn access_hash(&self) -> u64 {
         self.access_hash
     }
@@ -214,12 +213,13 @@ impl Store {
         &self.hosts
     }
 
-    /// The active alarms, by member.
+    /// Returns the active alarms, ordered by member.
     pub fn alarms(&self) -> impl ExactSizeIterator<Item = (MemberId, Alarm)> {
         self.alarms.iter()
     }
 
-    /// Hashes the rules, the v3 ranges, and the withdrawals of hosts. A new host changes no caller's rights, and so not the hash.
+    /// Recomputes the access hash from the rules, the v3 ranges and the count of withdrawn keys. Enrolments are left out,
+    /// because they change no existing caller's rights.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
@@ -230,28 +230,28 @@ impl Store {
         }
     }
 
-    /// The alarm because of which commands that [need space](Command::needs_space) are refused, if there is one.
+    /// Returns the alarm because of which commands that [need space](Command::needs_space) are refused, if there is one.
     pub fn write_stop(&self) -> Option<Alarm> {
         self.alarms.stops_writes(self.members.entries().count())
     }
 
-    /// The cluster's settings; none if they were never written.
+    /// Returns the cluster's settings; none if they were never written.
     pub fn settings(&self) -> Option<Bytes> {
         let path = Path::parse(reserved::CONFIG).ok()?;
         self.tree.get(&path)?.value.clone().map(Bytes::from_owner)
     }
 
-    /// The counters: of writes since the cluster was founded, of reads since this member started.
+    /// Returns the counts of writes since the cluster was founded, and of reads since this member started.
     pub fn counters(&self) -> Counts {
         self.counters.counts()
     }
 
-    /// Continue the counters of reads of `before`, which this store replaces after a snapshot.
+    /// Takes over the read counters of `before`, the store that this one replaces when a snapshot is installed.
     pub fn keep_counting(&mut self, before: &Self) {
         self.counters.share_reads(&before.counters);
     }
 
-    /// The number of keys and directories that were not written by the cluster itself, in both keyspaces.
+    /// Returns the number of keys and directories that were not written by the cluster itself, in both keyspaces.
     pub fn client_keys(&self) -> usize {
         let keys = self.tree.nodes().keys();
         keys.filter(|path| !reserved::is_internal(path)).count() + self.keyspace().count()
@@ -267,7 +267,7 @@ impl Store {
             || !access.roles.is_empty()
     }
 
-    /// Returns its size.
+    /// Returns the counts and sizes of the keys and of the event history.
     pub fn size(&self) -> Size {
         Size {
             keys: self.tree.nodes().len(),
@@ -278,7 +278,7 @@ impl Store {
         }
     }
 
-    /// The node at `path`; cheap, so that it can be called under a lock and listed after the lock is released.
+    /// Returns the node at `path`. The call is cheap enough to make under a lock; list the result after releasing the lock.
     ///
     /// # Errors
     ///
@@ -310,7 +310,7 @@ impl Store {
         self.tree.get(path).is_some()
     }
 
-    /// Whether there is a directory at `path`.
+    /// Returns whether there is a directory at `path`.
     pub fn is_directory(&self, path: &Path) -> bool {
         self.tree
             .get(path)
@@ -322,9 +322,9 @@ impl Store {
         self.history.pushed
     }
 
-    /// The past events that match `interest`, from index `since`. If there are more than `limit`, or more than
-    /// [`history::SCAN_MAX`] events would have to be examined, the response contains the index to continue from.
-    /// It is empty for an index in the future.
+    /// Returns the past events that match `interest`, from index `since`. If there are more than `limit`, or more than
+    /// [`history::SCAN_MAX`] events would have to be examined, the response contains the index to continue from. It is empty
+    /// for an index in the future.
     ///
     /// # Errors
     ///

@@ -1,11 +1,11 @@
-//! The indices and revisions at which a store continues after a restore or a recovery. Those after the stored ones may have
-//! been used, also by an earlier recovery of the same data, and clients may know them. Only the wall clock tells two such
-//! recoveries apart, so both numbers follow it.
+//! The index and revision at which a store continues after a restore or recovery. Clients may have seen numbers above the
+//! stored ones, even from an earlier recovery of the same data. Only the wall clock distinguishes two such recoveries, so
+//! both numbers are derived from it.
 
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
 
-/// Number of indices or revisions skipped where the clock does not help: a month of 400 writes a second.
+/// Number of indices or revisions to skip when the wall clock is unusable: a month of 400 writes a second.
 const SKIPPED: u64 = 1_000_000_000;
 
 /// The earliest plausible wall clock, in microseconds: September 2001.
@@ -14,38 +14,40 @@ const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 /// The first revision that Lua's JSON encoder rounds: it writes 14 digits.
 const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 
-/// The time at which the clock of revisions reads zero, in nanoseconds: the start of 2025.
+/// The epoch for deriving revisions from wall time: the start of 2025, in Unix nanoseconds.
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
-/// The period of that clock, which reaches [`REVISION_ROUNDED`] in 2088.
+/// Nanoseconds of wall time per derived revision. At this rate, revisions reach [`REVISION_ROUNDED`] in 2088.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
-/// The highest revision that a bump may give; an image holds 62 bits, whose rest is for later writes and recoveries.
+/// The highest revision that a bump may produce. Snapshots store 62 bits, which leaves room for later writes and recoveries.
 const BUMPED_MAX: u64 = 4_000_000_000_000_000_000;
 
-/// A bump of the revision that is not possible.
+/// The reason why the revision cannot be bumped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BumpError {
     /// The store has no v3 keyspace.
     #[error("the data has no revisions, because its cluster version is below 3")]
     NoRevisions,
-    /// The result is too high.
+    /// The bumped revision would exceed [`BUMPED_MAX`].
     #[error("too large: the data is at revision {revision}, to which at most {} can be added", BUMPED_MAX.saturating_sub(*.revision))]
     TooLarge { revision: u64 },
 }
 
 impl Store {
-    /// Continues with much higher indices and revisions, and without a history.
+    /// Advances the index and the revision by a large fixed amount, and clears the history.
     pub fn skip_indices(&mut self) {
         self.skip_to(WallTime::default());
     }
 
-    /// Skips to the index that is `now` in microseconds, which no cluster outruns and which is exact as a JSON number, and
-    /// to the revision for `now`. Returns false if the clock is behind the index, which then rises by [`SKIPPED`]. The hosts of
-    /// rollouts count as changing from then on, until they report.
+    /// Advances the index and the revision to values derived from `now`, and clears the history.
+    ///
+    /// The index becomes `now` in microseconds, which no write rate outruns and which is exact as a JSON number. Returns
+    /// false if the clock is unusable; the index then rises by [`SKIPPED`]. Hosts in rollouts count as changing until they
+    /// report again.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
-        // A host without a real-time clock starts near 1970.
+        // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
         let has_clock = micros > self.index && micros >= CLOCK_INDEX_MIN;
         self.index = if has_clock {
             micros
@@ -53,11 +55,13 @@ impl Store {
             self.index.saturating_add(SKIPPED)
         };
         self.history = History::new(self.history.limits(), self.index);
+
         if self.has_v3() {
             let revision = self.skip_by_clock(self.revision(), now);
             let revision = Revision::try_from(revision).unwrap_or(Revision::MAX);
             self.v3.skip_to(revision);
         }
+
         self.records
             .recover(self.index, self.keyspace().revision().unsigned_abs());
         has_clock
@@ -68,8 +72,8 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns the IDs of changes that may have been used before this data was recovered below cluster version 5. The index
-    /// still shows the time of that recovery.
+    /// Returns how many change IDs may have been used before this data was recovered below cluster version 5. The count is
+    /// derived from the index, which encodes the time of that recovery.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -88,11 +92,13 @@ impl Store {
         if !self.has_v3() {
             return Err(BumpError::NoRevisions);
         }
+
         let revision = self.revision();
         let bumped = revision.saturating_add(count);
         if bumped > BUMPED_MAX {
             return Err(BumpError::TooLarge { revision });
         }
+
         self.v3.skip_to(bumped.cast_signed());
         Ok(())
     }
@@ -102,20 +108,22 @@ impl Store {
     }
 }
 
-/// Returns the revision after `current`, for data that was last written at `written`. Times are in nanoseconds.
+/// Returns the revision at which to continue after a recovery of data at revision `current`. `written` is the time of its
+/// last write; times are in Unix nanoseconds.
 fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let read_clock = |time: u64| time.saturating_sub(REVISION_EPOCH) / REVISION_NANOS;
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // Such data may come from a release that continued at the time in microseconds.
+        // Use microseconds, because such a high revision may come from an older release that did so.
         (now / 1000, u64::MAX)
     };
+
     let skipped = current.saturating_add(SKIPPED);
     let revision = if by_clock > current {
         by_clock
     } else {
-        // The data is ahead of the clock, and stays as far ahead.
+        // Add the elapsed time too, so that data that is ahead of the clock keeps its lead.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

@@ -21,7 +21,7 @@ impl Store {
         (self.version >= ClusterVersion::V5).then_some(name)
     }
 
-    /// Fails if a range has a `${host}` that would not stand for a host's name.
+    /// Checks that any `${host}` in a range is unambiguous, and supported at this cluster version.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), Refusal> {
         if !range.mentions_host() {
             Ok(())

@@ -14,12 +14,12 @@ pub struct ClusterTime(u64);
 pub struct WallTime(u64);
 
 impl WallTime {
-    /// The reading this many nanoseconds after the epoch.
+    /// Creates the reading this many nanoseconds after the epoch.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the epoch.
+    /// Returns the nanoseconds since the Unix epoch.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
@@ -29,17 +29,17 @@ impl ClusterTime {
     /// The time at which the cluster was founded.
     pub const ZERO: Self = Self(0);
 
-    /// The reading this many nanoseconds after the founding.
+    /// Creates the reading this many nanoseconds after the cluster was founded.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the founding.
+    /// Returns the nanoseconds since the cluster was founded.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// The reading after this duration, saturating.
+    /// Adds a duration, saturating on overflow.
     pub fn plus(self, later: Duration) -> Self {
         Self(
             self.0
@@ -47,7 +47,7 @@ impl ClusterTime {
         )
     }
 
-    /// The duration since `earlier`; zero if this is before it.
+    /// Returns the duration since `earlier`; zero if this is before it.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Content, Event, Path};
 
-/// The largest number of comparisons in a transaction, and of operations for each of their outcomes.
+/// Maximum number of comparisons in a transaction, and of operations in each of its branches.
 pub const OPERATIONS_MAX: usize = 128;
 
 /// Operations that are all applied in one step, or not at all.
@@ -17,16 +17,16 @@ pub struct Transaction {
     pub compare: Vec<Comparison>,
     /// The operations if all comparisons hold.
     pub then: Vec<Operation>,
-    /// The operations if one of them does not hold.
+    /// The operations if any comparison fails.
     pub otherwise: Vec<Operation>,
 }
 
 /// A condition on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
-    /// The key.
+    /// The key to test.
     pub path: Path,
-    /// The condition.
+    /// The predicate that the key must satisfy.
     pub test: Test,
 }
 
@@ -37,36 +37,36 @@ pub enum Test {
     Value(Bytes),
     /// The key exists and has this modifiedIndex.
     Index(u64),
-    /// The key exists, or it does not.
+    /// The key exists (true), or is absent (false).
     Exists(bool),
 }
 
 /// An operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Read a key; of a directory only itself.
+    /// Read a key. A directory is returned without its children.
     Get(Path),
     /// Create or replace, as [`Command::Set`](super::Command::Set).
     Set {
-        /// The key.
+        /// The key to create or replace.
         path: Path,
-        /// Its content.
+        /// The new node's content: a value or a directory.
         content: Content,
-        /// Its time to live; none for no limit.
+        /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
     /// Create, and fail if it exists.
     Create {
-        /// The key.
+        /// The key to create.
         path: Path,
-        /// Its content.
+        /// The new node's content: a value or a directory.
         content: Content,
-        /// Its time to live; none for no limit.
+        /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
     /// Remove a file, or a directory if that is allowed.
     Delete {
-        /// The key.
+        /// The key to remove.
         path: Path,
         /// Whether an empty directory may be removed.
         directory: bool,
@@ -82,7 +82,7 @@ pub struct TransactionResult {
     pub succeeded: bool,
     /// The result of each operation; a read is an event with [`Action::Get`](super::Action::Get).
     pub results: Vec<Arc<Event>>,
-    /// The store's index after it.
+    /// The store's index after the transaction.
     pub index: u64,
 }
 
@@ -96,12 +96,12 @@ pub enum Outcome {
 }
 
 impl Transaction {
-    /// The operations for both outcomes of the comparisons.
+    /// Returns the operations of both branches.
     pub fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.then.iter().chain(&self.otherwise)
     }
 
-    /// Whether it may create a key or change a value.
+    /// Returns whether either branch may create a key or change a value.
     pub(super) fn needs_space(&self) -> bool {
         let needs_space = |operation: &Operation| match operation {
             Operation::Set { .. } | Operation::Create { .. } => true,
@@ -112,7 +112,7 @@ impl Transaction {
 }
 
 impl Operation {
-    /// The key.
+    /// Returns the key that the operation reads or changes.
     pub fn path(&self) -> &Path {
         match self {
             Self::Get(path)
@@ -122,14 +122,14 @@ impl Operation {
         }
     }
 
-    /// Whether it changes nothing.
+    /// Returns whether the operation is read-only.
     pub fn is_read(&self) -> bool {
         matches!(self, Self::Get(_))
     }
 }
 
 impl Outcome {
-    /// The store's index right after the command.
+    /// Returns the store's index right after the command.
     pub fn index(&self) -> u64 {
         match self {
             Self::Event(event) => event.index(),
@@ -137,7 +137,7 @@ impl Outcome {
         }
     }
 
-    /// The event of a single change; none for a transaction.
+    /// Returns the event of a single change; none for a transaction.
     pub fn event(&self) -> Option<&Arc<Event>> {
         match self {
             Self::Event(event) => Some(event),
@@ -145,7 +145,7 @@ impl Outcome {
         }
     }
 
-    /// All events, those of reads too.
+    /// Returns all events, including those of a transaction's reads.
     pub fn events(&self) -> &[Arc<Event>] {
         match self {
             Self::Event(event) => std::slice::from_ref(event),

@@ -1,4 +1,4 @@
-//! Users and roles.
+//! Commands that change users and roles.
 
 use std::sync::Arc;
 
@@ -8,19 +8,21 @@ use crate::access::{Change, GUEST, Permissions, ROOT, Refusal};
 use crate::cluster::ClusterVersion;
 
 impl Store {
-    /// Change users and roles. The event is only the response: watchers and history do not show it, and the index stays.
+    /// Changes users or roles. The returned event is only a response: it is not published, and the index does not advance.
     pub(super) fn change_access(&mut self, change: &Change) -> Result<Event, Error> {
         let changed = if self.version >= ClusterVersion::V5 {
             self.change_rules_and_ranges(change)
         } else {
             self.change_rules(change)
         };
-        // The member that received the request has checked it; it is refused here if another change came first.
+
+        // Report a refusal as a conflict: the receiving member validated the request, so another change must have come first.
         let created = changed.map_err(|refusal| Error {
             code: Code::TestFailed,
             cause: refusal.to_string(),
             index: self.index,
         })?;
+
         Ok(self.answer_without_change(if created {
             Action::Create
         } else {
@@ -28,21 +30,23 @@ impl Store {
         }))
     }
 
-    /// Carries out a change in both keyspaces, or changes nothing. Returns whether it created something.
+    /// Atomically changes the v2 access rules and the matching v3 ranges. Returns whether a user or role was created.
     pub(crate) fn change_rules_and_ranges(&mut self, change: &Change) -> Result<bool, Refusal> {
         let Some((role, ranges)) = self.find_range_changes(change) else {
             return self.change_rules(change);
         };
+
         let mut changed = self.clone();
-        // Release 0.2.0 changed only the paths. Repeating such a change completes it.
+        // Skip paths that are already in place. Release 0.2.0 changed only paths, so a repeated change must still add the
+        // ranges.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
         Ok(created)
     }
 
-    /// Returns the role and the ranges that have to change together with its paths, if any. Only with managed TLS does a
-    /// path stand for v3 keys too.
+    /// Returns the role and the v3 range changes that mirror a change of its v2 paths, if any. Paths are mirrored only with
+    /// managed TLS.
     pub(crate) fn find_range_changes<'a>(
         &self,
         change: &'a Change,
@@ -60,6 +64,7 @@ impl Store {
         } else {
             return None;
         };
+
         if !self.hosts.is_managed || role == GUEST || role == ROOT {
             return None;
         }

@@ -5,7 +5,7 @@ use crate::cluster::ClusterVersion;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Raise an alarm of a member, or end it. The alarm of a member that was removed is ignored.
+    /// Raises or ends an alarm of a member. Alarms of removed members are ignored.
     pub(super) fn set_alarm(&mut self, change: AlarmChange) -> Event {
         if self.members.get(change.member).is_some() {
             self.alarms.set(change);
@@ -15,11 +15,13 @@ impl Store {
 
     /// Returns the reason of an alarm, with the command that frees old v3 versions if there are any.
     pub(crate) fn explain_alarm(&self, alarm: Alarm) -> String {
-        let (total, keyspace) = (self.size().bytes, self.keyspace());
+        let total = self.size().bytes;
+        let keyspace = self.keyspace();
         if alarm != Alarm::Quota || keyspace.past_bytes() == 0 {
             return alarm.reason().to_owned();
         }
-        // The quota is a setting of each member, and not known here.
+
+        // Give the share of the store's size, because the quota is a per-member setting that the store does not know.
         format!(
             "{}, and {} % of it are old v3 versions: run 'etcdctl v3 compact {}', and delete keys if that is not enough",
             alarm.reason(),
@@ -33,6 +35,8 @@ impl Store {
         let Some(mut alarm) = self.write_stop().filter(|_| command.needs_space()) else {
             return Ok(());
         };
+
+        // From version 2 on, exempt a write that does not grow the tree from the quota alarm, but not from other alarms.
         if alarm == Alarm::Quota && self.version >= ClusterVersion::V2 && !self.would_grow(command)
         {
             match self.write_stop_ignoring(|alarm| alarm == Alarm::Quota) {
@@ -40,6 +44,7 @@ impl Store {
                 None => return Ok(()),
             }
         }
+
         Err(Error {
             code: Code::Alarm,
             cause: format!("{}: {}", alarm.name(), self.explain_alarm(alarm)),
@@ -54,13 +59,14 @@ impl Store {
             .stops_writes(self.members.entries().count())
     }
 
-    /// Tries the command on a clone, which covers every verb, condition and transaction branch alike.
+    /// Returns whether the command would enlarge the tree. Running it on a clone covers every condition and transaction
+    /// branch.
     fn would_grow(&self, command: &Command) -> bool {
         let mut trial = self.clone();
         trial.execute(command, &mut Vec::new()).is_ok() && trial.tree.bytes() > self.tree.bytes()
     }
 
-    /// The event that answers a command which changes no key. Watchers and history do not show it, and the index stays.
+    /// Returns the response for a command that changes no key. The event is not published, and the index does not advance.
     pub(super) fn answer_without_change(&self, action: Action) -> Event {
         Event {
             action,

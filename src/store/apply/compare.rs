@@ -11,7 +11,7 @@ use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Replace the value of a file if the condition matches. An empty condition also matches a missing file.
+    /// Replaces the value of a file if the condition matches. An empty condition also matches a missing file.
     pub(super) fn compare_and_swap(
         &mut self,
         path: &Path,
@@ -20,18 +20,20 @@ impl Store {
         ttl: Option<Duration>,
     ) -> Result<Event, Error> {
         if path.is_root() {
-            // etcd 0.4 does not count these.
+            // Return without counting the failure, as etcd 0.4 does.
             return Err(self.error(Code::RootReadOnly, path));
         }
         if *condition == Condition::default() && self.tree.find(path, self.index).is_err() {
             return self.set(path, &Content::Value(value.clone()), ttl);
         }
+
         let matching = self.matching(path, condition);
         self.counters.count_result(
             &matching,
             Counter::CompareAndSwapSuccess,
             Counter::CompareAndSwapFail,
         );
+
         matching.map(|node| {
             self.change(
                 Action::CompareAndSwap,
@@ -43,7 +45,7 @@ impl Store {
         })
     }
 
-    /// Remove a file if the condition matches.
+    /// Removes a file if the condition matches.
     pub(super) fn compare_and_delete(
         &mut self,
         path: &Path,
@@ -52,19 +54,20 @@ impl Store {
         let matching = self.matching(path, condition);
         self.counters.count(match &matching {
             Ok(_) => Counter::CompareAndDeleteSuccess,
-            // For a directory, etcd 0.4 counts this.
+            // Count an attempt on a directory as a failed swap, as etcd 0.4 does.
             Err(error) if error.code == Code::NotFile => Counter::CompareAndSwapFail,
             Err(_) => Counter::CompareAndDeleteFail,
         });
         matching.map(|node| self.remove_node(Action::CompareAndDelete, path, &node))
     }
 
-    /// The file at `path`, if the condition matches.
+    /// Returns the file at `path`, if the condition matches.
     pub(super) fn matching(&self, path: &Path, condition: &Condition) -> Result<Node, Error> {
         let node = self.tree.find(path, self.index)?;
         let Some(value) = &node.value else {
             return Err(self.error(Code::NotFile, path));
         };
+
         match mismatch(condition, value, node.modified) {
             None => Ok(node.clone()),
             Some(cause) => Err(Error {
@@ -77,7 +80,7 @@ impl Store {
 }
 
 impl Condition {
-    /// Whether it matches any file.
+    /// Returns whether the condition is empty, and so matches any file.
     pub(super) fn is_empty(&self) -> bool {
         self.wanted_value().is_none() && self.wanted_index().is_none()
     }
@@ -91,7 +94,7 @@ impl Condition {
     }
 }
 
-/// The cause of a mismatch, in the words of etcd 0.4; none if the condition matches.
+/// Returns the cause of a mismatch, in the words of etcd 0.4; none if the condition matches.
 fn mismatch(condition: &Condition, value: &[u8], modified: u64) -> Option<String> {
     let values = condition.wanted_value().filter(|wanted| *wanted != value);
     let values = values.map(|wanted| format!("[{} != {}]", lossy(wanted), lossy(value)));
@@ -99,9 +102,10 @@ fn mismatch(condition: &Condition, value: &[u8], modified: u64) -> Option<String
         .wanted_index()
         .filter(|&wanted| wanted != modified);
     let indices = indices.map(|wanted| format!("[{wanted} != {modified}]"));
+
     match (values, indices) {
         (None, None) => None,
         (Some(values), Some(indices)) => Some(format!("{values} {indices}")),
-        (one, other) => one.or(other),
+        (values, indices) => values.or(indices),
     }
 }

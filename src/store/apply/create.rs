@@ -7,20 +7,20 @@ use crate::cluster::ClusterVersion;
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
-/// Number of a queue's names that are tried one by one, so that nobody can make a creation slow.
+/// Maximum number of names examined for an in-order key, so that existing keys cannot make a creation slow.
 const NAMES_TRIED: usize = 100;
 
 /// The treatment of an existing file at the key of a new node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Existing {
-    /// The new node replaces it.
+    /// The new node replaces the existing file.
     Replace,
-    /// It is kept, and the command fails.
+    /// The existing node is kept, and the command fails.
     Keep,
 }
 
 impl Store {
-    /// Create a node at a key that does not exist.
+    /// Creates a node at a key that does not exist.
     pub(super) fn create(
         &mut self,
         path: &Path,
@@ -32,8 +32,8 @@ impl Store {
         result
     }
 
-    /// Create a node whose name is the next index with all digits, so that names sort by their creation; if that
-    /// name exists, the next free number.
+    /// Creates a node named after the next index, zero-padded so that names sort in creation order. If that name is taken,
+    /// uses a higher number.
     pub(super) fn create_in_order(
         &mut self,
         directory: &Path,
@@ -47,7 +47,7 @@ impl Store {
         result
     }
 
-    /// Put a new node at `path`, and create the missing directories above it.
+    /// Puts a new node at `path`, and creates its missing parent directories.
     pub(super) fn put_new(
         &mut self,
         action: Action,
@@ -59,6 +59,7 @@ impl Store {
         if path.is_root() {
             return Err(self.error(Code::RootReadOnly, path));
         }
+
         let node = Node::new(content, self.index + 1, self.deadline(ttl));
         let replaced = self.tree.replace(path, |before| match existing {
             Existing::Keep => Err(Code::NodeExists),
@@ -70,6 +71,7 @@ impl Store {
             self.tree.create_parents(path, self.index)?;
             self.tree.put(path.clone(), node.clone());
         }
+
         self.index += 1;
         let path = before.as_ref().map_or(path, |(key, _)| key);
         Ok(Event {
@@ -82,8 +84,8 @@ impl Store {
         })
     }
 
-    /// The path of the next node of a queue. Some names are taken already if somebody chose them, or if the queue is a copy
-    /// of one in another cluster.
+    /// Returns a free path for the next in-order key of `directory`. Names may be taken because a client chose them, or
+    /// because the queue was copied from another cluster.
     fn next_in_order(&self, directory: &Path) -> Result<Path, Error> {
         let path = |number| {
             let path = directory.child(&name_in_order(number));
@@ -93,13 +95,15 @@ impl Store {
                 index: self.index,
             })
         };
-        // An imported queue may be ahead of the index.
+
+        // Continue after the last name if it is ahead of the index, as in an imported queue, to keep the order.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)
         {
             return path(last + 1);
         }
+
         for number in (self.index..u64::MAX)
             .take(NAMES_TRIED)
             .map(|before| before + 1)
@@ -109,6 +113,7 @@ impl Store {
                 return Ok(path);
             }
         }
+
         match self
             .last_in_order(directory)
             .and_then(|last| last.checked_add(1))
@@ -118,9 +123,10 @@ impl Store {
         }
     }
 
-    /// The number of the last node of a queue; none if other names behind it hide it.
+    /// Returns the highest in-order number in `directory`, or `None` if there is none among the last [`NAMES_TRIED`]
+    /// candidates.
     fn last_in_order(&self, directory: &Path) -> Option<u64> {
-        // Digits sort before a colon.
+        // Search backwards from ":", which sorts right after the digits.
         let end = directory.child(":").ok()?;
         let before = self.tree.nodes().range(..end).rev().take(NAMES_TRIED);
         let mut names = before
@@ -134,7 +140,7 @@ impl Store {
             .as_ref()
             .is_err_and(|error| error.code == Code::NotDirectory)
         {
-            // etcd 0.4 counts a creation below a file as a failed set as well.
+            // Count a creation below a file as a failed set too, as etcd 0.4 does.
             self.counters.count(Counter::SetsFail);
         }
         self.counters
@@ -142,13 +148,13 @@ impl Store {
     }
 }
 
-/// The name for an index: as many digits as the largest index has.
+/// Formats an index as the name of an in-order key, zero-padded to the 20 digits of `u64::MAX`.
 fn name_in_order(index: u64) -> String {
     format!("{index:020}")
 }
 
-/// The index in such a name.
+/// Parses the name of an in-order key, which has exactly 20 digits.
 fn number_in_order(name: &str) -> Option<u64> {
     let is_in_order = name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
-    name.parse().ok().filter(|_| is_in_order)
+    if is_in_order { name.parse().ok() } else { None }
 }

@@ -1,11 +1,11 @@
-//! `DELETE`.
+//! The removal of files and directories (`DELETE`).
 
 use super::super::{Action, Code, Error, Event, Path, Store};
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Remove a file, or a directory if that is allowed.
+    /// Removes a file, or a directory if that is allowed.
     pub(super) fn delete(
         &mut self,
         path: &Path,
@@ -13,16 +13,17 @@ impl Store {
         recursive: bool,
     ) -> Result<Event, Error> {
         if path.is_root() {
-            // etcd 0.4 does not count these.
+            // Return without counting the failure, as etcd 0.4 does.
             return Err(self.error(Code::RootReadOnly, path));
         }
+
         let deletable = self.deletable(path, directory, recursive);
         self.counters
             .count_result(&deletable, Counter::DeleteSuccess, Counter::DeleteFail);
         deletable.map(|node| self.remove_node(Action::Delete, path, &node))
     }
 
-    /// Remove `node`, which is at `path`, with all nodes below it.
+    /// Removes `node`, which is at `path`, with all nodes below it.
     pub(super) fn remove_node(&mut self, action: Action, path: &Path, node: &Node) -> Event {
         self.index += 1;
         Event {

@@ -9,7 +9,7 @@ use crate::store::state::counters::Counter;
 pub const EXPIRE_MAX: usize = 1000;
 
 impl Store {
-    /// Remove the nodes whose deadline has passed, the earliest first, each as a separate change.
+    /// Removes the nodes whose deadline has passed, the earliest first, each as a separate change.
     pub(super) fn expire(&mut self, events: &mut Vec<Arc<Event>>) {
         for _ in 0..EXPIRE_MAX {
             let due = self.tree.next_deadline();
@@ -20,6 +20,7 @@ impl Store {
             let Some(node) = self.tree.get(&path).cloned() else {
                 break;
             };
+
             let event = self.remove_node(Action::Expire, &path, &node);
             self.counters.count(Counter::ExpireCount);
             self.publish(event, events);

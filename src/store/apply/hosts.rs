@@ -1,4 +1,4 @@
-//! Enrolled hosts, and the first rules of a cluster with managed TLS.
+//! Commands that change enrolled hosts, and that set up the initial access rules of a cluster with managed TLS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use crate::cluster::ClusterVersion;
 use crate::store::{Action, Code, Error, Event, Store};
 
 impl Store {
-    /// Applies a change of the hosts from the log. The event is only the response; the index stays.
+    /// Applies a change of the enrolled hosts. The returned event is only a response, and the index does not advance.
     pub(super) fn apply_host_change(&mut self, change: &HostChange) -> Result<Event, Error> {
         self.change_hosts(change).map_err(|refusal| Error {
             code: Code::TestFailed,
@@ -19,7 +19,7 @@ impl Store {
         Ok(self.answer_without_change(Action::Update))
     }
 
-    /// Carries out a change of the hosts, or changes nothing.
+    /// Changes the enrolled hosts. On an error, nothing is changed.
     pub(crate) fn change_hosts(&mut self, change: &HostChange) -> Result<(), HostRefusal> {
         let withdrawals = self.hosts.withdrawals;
         match change {
@@ -34,7 +34,7 @@ impl Store {
             | HostChange::Revoke(name)
             | HostChange::Forget(name)
                 if self.hosts.get(name).is_none()
-                    && self.members().any(|one| one.name == *name) =>
+                    && self.members().any(|member| member.name == *name) =>
             {
                 return Err(HostRefusal::Member(name.clone()));
             }
@@ -48,6 +48,7 @@ impl Store {
                 if role != ROOT && !self.access.roles.contains_key(role) {
                     return Err(HostRefusal::UnknownRole(role.clone()));
                 }
+
                 self.hosts
                     .enrol(name, enrolment, *replaces, terms.as_ref())?;
                 if self.version >= ClusterVersion::V5 {
@@ -67,6 +68,7 @@ impl Store {
                 self.hosts.record_certificate(*key, *public_key, cas)?;
             }
         }
+
         if self.hosts.withdrawals != withdrawals {
             self.update_access_hash();
         }
@@ -78,7 +80,8 @@ impl Store {
         self.hosts.is_managed && self.access.enabled
     }
 
-    /// Carries out [`HostChange::Secure`]. A step that is refused was done before: such a user or role stays as it is.
+    /// Enables access control for [`HostChange::Secure`], and creates the root user and `roles`. An existing user or role is
+    /// kept, except for the guest role.
     fn secure(&mut self, roles: &BTreeMap<String, Permissions>) {
         let root = Change::CreateUser {
             name: ROOT.to_owned(),
@@ -87,9 +90,11 @@ impl Store {
         };
         let rules = Arc::make_mut(&mut self.access);
         let _ = rules.apply_at(self.version, &root);
+
         let guest = roles.get(GUEST).cloned().unwrap_or_default();
         rules.roles.insert(GUEST.to_owned(), guest);
         rules.enabled = true;
+
         for (name, permissions) in roles {
             let role = Change::CreateRole {
                 name: name.clone(),
@@ -102,6 +107,7 @@ impl Store {
                 self.grant_as_ranges(name, permissions);
             }
         }
+
         self.hosts.is_managed = true;
         self.update_access_hash();
     }
@@ -109,7 +115,7 @@ impl Store {
     /// Grants a role the v3 keys that its patterns match.
     fn grant_as_ranges(&mut self, role: &str, paths: &Permissions) {
         let ranges = (self.v3.grants).follow_paths(role, paths, &Permissions::default());
-        // The file of roles has lower limits than ranges have.
+        // Ignore the error: it reports too many ranges, and the roles file has stricter limits.
         let _ = self.set_permissions(role, ranges);
     }
 }

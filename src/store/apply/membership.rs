@@ -20,14 +20,15 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 impl Store {
-    /// Add or change a member, and write its key. If its name changed, the old key is removed as a separate
-    /// change; if another member had the name, the key belongs to this one from now on.
+    /// Adds or updates a member, and writes its key. After a rename, the old key is removed in a separate event. If another
+    /// member had the name, this member takes over the key.
     pub(super) fn put_member(
         &mut self,
         member: &Member,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Event, Error> {
         let path = self.member_key(&member.name)?;
+
         let before = self.members.get(member.id).cloned();
         if let Some(before) = &before
             && self.has_rule()
@@ -40,13 +41,14 @@ impl Store {
         {
             self.publish(event, events);
         }
+
         let event = self.write(&path, addresses(member))?;
         self.members.put(member.clone(), self.index);
         Ok(event)
     }
 
-    /// Remove a member or its permit, and its key if the key still belongs to it. The id is closed: commands of the member
-    /// that are still under way are not applied.
+    /// Removes a member or its join permit, and its key unless another member has taken it over. Commands of the member that
+    /// are still in flight will not be applied.
     pub(super) fn remove_member(
         &mut self,
         id: MemberId,
@@ -56,6 +58,7 @@ impl Store {
         self.alarms.remove(id);
         self.v3.urls.remove(&id);
         let had_permit = self.permits.remove(id);
+
         match self.members.remove(id) {
             Some(entry) => self.remove_member_key(&entry),
             None if had_permit => Ok(None),
@@ -63,14 +66,16 @@ impl Store {
         }
     }
 
-    /// Remove the member `old`, and add the one that takes its place, usually under the same name.
+    /// Removes the member `old`, and adds its replacement, which usually has the same name.
     pub(super) fn replace_member(
         &mut self,
         old: MemberId,
         member: &Member,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Event, Error> {
+        // Validate the name first, so that an invalid one changes nothing.
         self.member_key(&member.name)?;
+
         self.applied.close(old);
         self.alarms.remove(old);
         self.v3.urls.remove(&old);
@@ -81,6 +86,7 @@ impl Store {
         {
             self.publish(event, events);
         }
+
         self.put_member(member, events)
     }
 
@@ -91,13 +97,13 @@ impl Store {
         self.answer_without_change(Action::Update)
     }
 
-    /// Write the cluster's settings.
+    /// Writes the cluster's settings.
     pub(super) fn put_settings(&mut self, settings: &Bytes) -> Result<Event, Error> {
         let path = Path::parse(CONFIG).map_err(|error| self.bad_name(error))?;
         self.write(&path, settings.clone())
     }
 
-    /// Remove a member's key, if it still belongs to the member.
+    /// Removes a member's key, if it still belongs to the member.
     fn remove_member_key(&mut self, entry: &Entry) -> Result<Option<Event>, Error> {
         let path = self.member_key(&entry.member.name)?;
         let key = self
@@ -107,6 +113,7 @@ impl Store {
         let Some(node) = key.cloned() else {
             return Ok(None);
         };
+
         self.counters.count(Counter::DeleteSuccess);
         Ok(Some(self.remove_node(Action::Delete, &path, &node)))
     }
@@ -133,7 +140,7 @@ impl Store {
     }
 }
 
-/// The value of a member's key: its addresses.
+/// Encodes a member's client and peer URLs as the value of its key.
 fn addresses(member: &Member) -> Bytes {
     let client = utf8_percent_encode(&member.client_url, ESCAPED);
     let peer = utf8_percent_encode(&member.peer_url, ESCAPED);

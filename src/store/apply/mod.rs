@@ -31,7 +31,7 @@ use super::{
 use crate::access::Author;
 
 impl Store {
-    /// Apply the next entry of the log: advance the clock to its stamp (never back), and execute its command.
+    /// Applies the next log entry: advances the clock to its timestamp (never backwards), and executes its command.
     ///
     /// The events for watchers are appended to `events`, in order, and are in the history already. Returns the
     /// answer to the command. There is none for [`Command::Expire`], [`Command::Tick`] and [`Command::SetWallClock`], for a
@@ -74,7 +74,7 @@ impl Store {
         }
     }
 
-    /// Checks a command, and executes it.
+    /// Executes a command after checking its authorization, reserved keys, idempotency key and alarms.
     pub(super) fn apply_command(
         &mut self,
         mut command: &Command,
@@ -90,9 +90,11 @@ impl Store {
             }
             command = checked;
         }
+
         if let Some(path) = reserved::reserved_path(command) {
             return Err(self.error(Code::Reserved, path));
         }
+
         if let Command::Once { key, command } = command {
             return self.apply_once(key, command, events);
         }
@@ -129,16 +131,17 @@ impl Store {
                 Ok(outcome)
             }
             LogEntry::History { stamp, id, command } => {
-                Ok(self.begin_entry(*stamp, *id).then(|| {
-                    self.apply_order(command, author, *id, events);
-                    self.answer_without_change(Action::Update).into()
-                }))
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                self.apply_order(command, author, *id, events);
+                Ok(Some(self.answer_without_change(Action::Update).into()))
             }
             LogEntry::Raise { stamp, id, raise } => {
-                let is_new = self.begin_entry(*stamp, *id);
-                is_new
-                    .then(|| self.raise_version(raise).map(Outcome::from))
-                    .transpose()
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                Ok(Some(self.raise_version(raise)?.into()))
             }
             LogEntry::V3 { stamp, id, command } => {
                 self.apply_v3_entry(*stamp, *id, term, command, author);
@@ -165,29 +168,26 @@ impl Store {
                 Ok(None)
             }
             LogEntry::Hosts { stamp, id, change } => {
-                let is_new = self.begin_entry(*stamp, *id);
-                is_new
-                    .then(|| self.apply_host_change(change).map(Outcome::from))
-                    .transpose()
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                Ok(Some(self.apply_host_change(change)?.into()))
             }
             LogEntry::Records { stamp, id, change } => {
-                let is_new = self.begin_entry(*stamp, *id);
-                is_new
-                    .then(|| self.apply_record_change(change).map(Outcome::from))
-                    .transpose()
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                Ok(Some(self.apply_record_change(change)?.into()))
             }
             LogEntry::Decision {
                 stamp,
                 id,
                 decision,
             } => {
-                let is_new = self.begin_entry(*stamp, *id);
-                is_new
-                    .then(|| {
-                        self.apply_decision(decision, term, events)
-                            .map(Outcome::from)
-                    })
-                    .transpose()
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                Ok(Some(self.apply_decision(decision, term, events)?.into()))
             }
             LogEntry::ClientUrls {
                 stamp,
@@ -195,8 +195,10 @@ impl Store {
                 member,
                 urls,
             } => {
-                let is_new = self.begin_entry(*stamp, *id);
-                Ok(is_new.then(|| self.set_client_urls(*member, urls).into()))
+                if !self.begin_entry(*stamp, *id) {
+                    return Ok(None);
+                }
+                Ok(Some(self.set_client_urls(*member, urls).into()))
             }
         }
     }
@@ -208,7 +210,7 @@ impl Store {
         id.is_none_or(|id| self.applied.insert(id))
     }
 
-    /// Returns whether an entry with this id would be skipped.
+    /// Returns whether a command with this id counts as applied, so that another entry with it would be skipped.
     pub(crate) fn has_applied(&self, id: CommandId) -> bool {
         self.applied.contains(id)
     }
@@ -288,10 +290,11 @@ impl Store {
             Command::SetAlarm(change) => return Ok(answer(self.set_alarm(*change))),
             Command::ChangeAccess(change) => return self.change_access(change).map(answer),
         };
+
         Ok(Some(Outcome::Event(self.publish(event, events))))
     }
 
-    /// Add an event to the history, and to the events for watchers.
+    /// Adds an event to the history, and to the events for watchers.
     fn publish(&mut self, event: Event, events: &mut Vec<Arc<Event>>) -> Arc<Event> {
         let event = Arc::new(event);
         debug_assert_eq!(event.index(), self.index, "a change is the newest");
@@ -300,7 +303,7 @@ impl Store {
         event
     }
 
-    /// The deadline of a node that gets this time to live now.
+    /// Returns the deadline of a node that gets this time to live now.
     fn deadline(&self, ttl: Option<Duration>) -> Option<ClusterTime> {
         ttl.map(|ttl| self.clock.plus(ttl))
     }

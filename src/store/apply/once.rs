@@ -14,18 +14,19 @@ impl Store {
         if let Command::Checked { command, .. } = command {
             return self.has_evicted_response(command);
         }
+
         let (Command::Once { key, command }, Some(receipts)) =
             (command, &self.idempotency.receipts)
         else {
             return false;
         };
+
         self.idempotency.find(key).is_none()
             && (receipts.find(key, self.clock))
                 .is_some_and(|receipt| receipt.fingerprint == fingerprint(command))
     }
 
-    /// Apply a command, unless a request with this key was answered before: then the response is the same, and nothing is
-    /// changed.
+    /// Applies a command once per idempotency key. A repeated request gets the first response, and changes nothing.
     pub(super) fn apply_once(
         &mut self,
         key: &Bytes,
@@ -39,13 +40,15 @@ impl Store {
             }
             return Err(self.key_reused());
         }
+
         self.check_receipts(key, fingerprint)?;
-        // A request that an alarm stops is not answered yet: it may be repeated when there is space.
+        // Check alarms before the key is recorded, so that the request can be retried when there is space.
         self.check_space(command)?;
+
         let result = self.execute(command, events);
         if let Some(result) = result.clone().transpose() {
             let request = AnsweredRequest {
-                // A clone would keep the whole entry in memory.
+                // Copy the key, because a clone would keep the whole log entry in memory.
                 key: Bytes::copy_from_slice(key),
                 time: self.clock,
                 fingerprint,
@@ -57,11 +60,12 @@ impl Store {
         result
     }
 
-    /// Fails if the key was applied before, or cannot be recorded.
+    /// Fails if the idempotency key was used before, or if there is no room to record it.
     fn check_receipts(&self, key: &[u8], fingerprint: u64) -> Result<(), Error> {
         let Some(receipts) = &self.idempotency.receipts else {
             return Ok(());
         };
+
         let (code, cause) = match receipts.find(key, self.clock) {
             Some(receipt) if receipt.fingerprint != fingerprint => return Err(self.key_reused()),
             Some(receipt) => {
@@ -84,6 +88,7 @@ impl Store {
             }
             None => return Ok(()),
         };
+
         Err(Error {
             code,
             cause,

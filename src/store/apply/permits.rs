@@ -1,4 +1,4 @@
-//! Join permits, held learners, and the mark of a cluster that was formed from etcd 3's options or data.
+//! Join permits, learners that await an operator's promotion, and the flag for clusters formed from etcd 3's options or data.
 
 use crate::cluster::reconfiguration::ListedMember;
 use crate::cluster::{ClusterVersion, Member, MemberId, Permit, PermitChange};
@@ -19,7 +19,7 @@ impl Store {
         self.update_origin();
     }
 
-    /// Drops all permits, for a new cluster of one member with this data. The mark stays.
+    /// Drops all join permits, in order to start a one-member cluster from this data. [`Store::is_etcd3`] is preserved.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
@@ -33,7 +33,8 @@ impl Store {
         self.permits.origin != Origin::Native
     }
 
-    /// Returns whether no majority of the initial voters has joined yet. Until then no member serves clients.
+    /// Returns whether the cluster still waits for a majority of its initial voters to join. Meanwhile no member serves
+    /// clients.
     pub(crate) fn is_forming(&self) -> bool {
         self.permits.origin == Origin::Etcd3Forming
     }
@@ -54,6 +55,7 @@ impl Store {
             let name = Some(&permit.name).filter(|name| !name.is_empty());
             name.or(permit.peer_urls.first()).map(String::as_str)
         });
+
         let mut names: Vec<_> = names.collect();
         names.sort_unstable();
         names
@@ -88,12 +90,14 @@ impl Store {
             peer_urls,
             is_learner: self.stays_learner(id),
         };
+
         let joined = self
             .members()
             .map(|member| list(member.id, &member.name, vec![member.peer_url.clone()]));
         let expected = self
             .unused_permits()
             .map(|permit| list(permit.id, &permit.name, permit.peer_urls.clone()));
+
         let mut members: Vec<ListedMember> = joined.chain(expected).collect();
         members.sort_by_key(|member| member.id);
         members
@@ -108,10 +112,11 @@ impl Store {
         if self.version < ClusterVersion::V4 {
             return;
         }
+
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // A member is added only when no initial voter is missing.
+                // Mark the cluster as complete, because the leader issues a new permit only when no initial voter is missing.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }
@@ -129,11 +134,12 @@ impl Store {
         }
     }
 
-    /// Ends the forming of a cluster in which more voters have joined than are missing.
+    /// Marks a forming cluster as formed once more voters have joined than are missing.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();
         let missing = self.missing_voters().count();
+
         if self.is_forming() && missing == 0 {
             self.permits.origin = Origin::Etcd3;
         } else if self.is_forming() && joined > missing {

@@ -1,4 +1,4 @@
-//! Rollouts and drains; their rules are in `rollout`.
+//! Storage of rollouts and drains. Their rules are in `fleet`.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::store::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path
 const INSTANCES_MAX: usize = 10_000;
 
 impl Store {
-    /// Lists the rollouts and drains, from cluster version 5 on with the waits.
+    /// Lists the rollouts and drains. From cluster version 5 on, the list includes what hosts are waiting for.
     pub(crate) fn list_records(&self) -> Overview {
         let list_announced = |directory: &str| self.list_announced(directory);
         match &self.records {
@@ -32,11 +32,13 @@ impl Store {
 
     /// Fails unless the cluster version has rollouts and drains.
     pub(crate) fn check_records(&self) -> Result<(), Refusal> {
-        let is_supported = self.version >= ClusterVersion::V4;
-        is_supported.then_some(()).ok_or(Refusal::Unsupported)
+        if self.version < ClusterVersion::V4 {
+            return Err(Refusal::Unsupported);
+        }
+        Ok(())
     }
 
-    /// Returns whether turns and reboots share one queue.
+    /// Returns whether the cluster version schedules rollout turns and reboots in one queue.
     pub(crate) fn has_rule(&self) -> bool {
         self.version >= ClusterVersion::V5
     }
@@ -50,6 +52,7 @@ impl Store {
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
+
         let verdict = if self.has_rule() {
             records.apply_ruled(change, &|directory| self.list_announced(directory))?
         } else if change.needs_version_5() {
@@ -68,12 +71,15 @@ impl Store {
 
     /// Lists the same keys as [`Store::list_announced`], with their deadlines.
     pub(crate) fn list_announcements(&self, directory: &str) -> Vec<Announcement> {
-        let (absolute, mut keys) = (format!("/{directory}"), Vec::new());
-        let (mut pending, mut left) = (Vec::from_iter(Path::parse(&absolute).ok()), INSTANCES_MAX);
+        let absolute = format!("/{directory}");
+        let mut keys = Vec::new();
+
+        let mut pending = Vec::from_iter(Path::parse(&absolute).ok());
+        let mut left = INSTANCES_MAX;
         while let Some(parent) = pending.pop() {
             for (path, node) in self.tree.children(&parent).take(left) {
                 left -= 1;
-                // No balancer sees such a key, so it cannot stand in for an instance.
+                // Skip hidden keys: load balancers do not see them, so they do not count as service instances.
                 if path.is_hidden() {
                     continue;
                 }
@@ -87,6 +93,7 @@ impl Store {
                 }
             }
         }
+
         for prefix in [absolute.as_str(), directory] {
             let range = KeyRange::prefix(prefix.as_bytes());
             let leased = self.keyspace().list_leased(&range, INSTANCES_MAX);
@@ -117,7 +124,8 @@ impl Store {
         })
     }
 
-    /// Stores a decision from an entry of the term `term`, if its conditions hold. Only an undo moves the index.
+    /// Stores a coordinator decision if its conditions hold. `term` is the log entry's. The index advances only if the
+    /// decision undoes a change.
     pub(super) fn apply_decision(
         &mut self,
         decision: &FleetDecision,
@@ -146,7 +154,8 @@ impl Store {
         Err(self.refuse_record_entry())
     }
 
-    /// Applies a change of the records from the log; the index stays. The result tells only whether it was accepted.
+    /// Applies a change of the rollout and drain records without advancing the index. The result tells only whether it was
+    /// accepted.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);

@@ -1,4 +1,4 @@
-//! `PUT`.
+//! Unconditional writes (`PUT`).
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::create::Existing;
 use crate::store::state::counters::Counter;
 
 impl Store {
-    /// Create a node, or replace a file.
+    /// Creates a node, or replaces a file.
     pub(super) fn set(
         &mut self,
         path: &Path,

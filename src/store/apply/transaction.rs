@@ -1,4 +1,4 @@
-//! Transactions.
+//! The execution of v2 transactions.
 
 use std::sync::Arc;
 
@@ -9,11 +9,12 @@ use crate::store::watch::history;
 /// The largest size of the results of a transaction, in bytes; more is refused, and nothing is changed.
 const RESULTS_BYTES_MAX: usize = 32 << 20;
 
-/// The largest number of nodes that a transaction may remove with directories. It may fail after that, and be repeated.
+/// Maximum number of nodes that a transaction's recursive deletes may remove. It bounds the cost of a transaction that fails
+/// afterwards, and so can be repeated.
 const REMOVED_MAX: usize = 1_000;
 
 impl Store {
-    /// Apply the operations to a copy, which replaces this store if all of them succeed.
+    /// Applies a transaction to a clone, which replaces this store only if all operations succeed.
     pub(super) fn transact(
         &mut self,
         transaction: &Transaction,
@@ -25,9 +26,13 @@ impl Store {
         } else {
             &transaction.otherwise
         };
-        let (first, mut bytes, mut removable) = (events.len(), 0, REMOVED_MAX);
+
+        let events_before = events.len();
+        let mut bytes = 0;
+        let mut removable = REMOVED_MAX;
         let mut next = self.clone();
         let mut results = Vec::with_capacity(operations.len());
+
         for operation in operations {
             let result = next
                 .operate(operation, &mut removable, events)
@@ -43,12 +48,13 @@ impl Store {
             match result {
                 Ok(event) => results.push(event),
                 Err(error) => {
-                    events.truncate(first);
+                    events.truncate(events_before);
                     let index = self.index;
                     return Err(Error { index, ..error });
                 }
             }
         }
+
         *self = next;
         Ok(TransactionResult {
             succeeded,
@@ -100,6 +106,7 @@ impl Store {
                 self.delete(path, *directory, *recursive)?
             }
         };
+
         Ok(self.publish(event, events))
     }
 

@@ -10,7 +10,7 @@ use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Set the value of a file (empty if there is none), and the time to live of a file or directory.
+    /// Updates the TTL of an existing node, and the value if it is a file. A missing `value` empties the file.
     pub(super) fn update(
         &mut self,
         path: &Path,
@@ -19,9 +19,10 @@ impl Store {
         ttl: Option<Duration>,
     ) -> Result<Event, Error> {
         if path.is_root() {
-            // etcd 0.4 does not count these.
+            // Return without counting the failure, as etcd 0.4 does.
             return Err(self.error(Code::RootReadOnly, path));
         }
+
         let stored = || value.map(|value| Value::from(&value[..]));
         let updated = self
             .updatable(path, value, directory)
@@ -31,8 +32,8 @@ impl Store {
         updated
     }
 
-    /// Set the time to live of a node and keep its value, without an event for watchers and history. It is
-    /// answered and counted like an update, or like a compare-and-swap if there is a condition.
+    /// Sets a node's TTL and keeps its value, without publishing an event. The response and the counters are those of an
+    /// update, or of a compare-and-swap if there is a condition.
     pub(super) fn refresh(
         &mut self,
         path: &Path,
@@ -42,6 +43,7 @@ impl Store {
         if path.is_root() {
             return Err(self.error(Code::RootReadOnly, path));
         }
+
         if condition.is_empty() {
             let found = self.tree.find(path, self.index).cloned();
             let refreshed = found.map(|node| self.change_ttl(Action::Update, path, node, ttl));
@@ -49,6 +51,7 @@ impl Store {
                 .count_result(&refreshed, Counter::UpdateSuccess, Counter::UpdateFail);
             return refreshed;
         }
+
         let matching = self.matching(path, condition);
         let refreshed =
             matching.map(|node| self.change_ttl(Action::CompareAndSwap, path, node, ttl));
@@ -76,7 +79,7 @@ impl Store {
         Ok(node.clone())
     }
 
-    /// Change the time to live of `node` only.
+    /// Changes the time to live of `node` only.
     fn change_ttl(
         &mut self,
         action: Action,
@@ -88,8 +91,8 @@ impl Store {
         self.change(action, path, node, value, ttl)
     }
 
-    /// Put the changed `node` back at `path`. The modifiedIndex of a directory does not change, that of its event
-    /// does.
+    /// Stores `node` at `path` with a new value and TTL. A directory keeps its modifiedIndex, although the event shows the
+    /// new index.
     pub(super) fn change(
         &mut self,
         action: Action,
@@ -99,12 +102,14 @@ impl Store {
         ttl: Option<Duration>,
     ) -> Event {
         let prev_node = Box::new(node.view(path, self.clock));
+
         self.index += 1;
         node.deadline = self.deadline(ttl);
         if !node.is_directory() {
             node.value = Some(value.unwrap_or_default());
             node.modified = self.index;
         }
+
         let mut view = node.view(path, self.clock);
         view.modified = self.index;
         self.tree.put(path.clone(), node);

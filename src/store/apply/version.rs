@@ -11,7 +11,7 @@ impl Store {
         self
     }
 
-    /// Raises the version, unless a member joined after the members were asked.
+    /// Raises the cluster version. Fails if a member has joined since the members confirmed their support.
     pub(super) fn raise_version(&mut self, raise: &VersionRaise) -> Result<Event, Error> {
         if let Some(member) = self
             .members()
@@ -23,6 +23,7 @@ impl Store {
                 index: self.index,
             });
         }
+
         self.upgrade(raise.version);
         Ok(self.answer_without_change(Action::Update))
     }
@@ -38,6 +39,7 @@ impl Store {
         if version >= ClusterVersion::V6 {
             self.records.migrate();
         }
+
         self.version = self.version.max(version);
     }
 }

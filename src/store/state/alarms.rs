@@ -1,4 +1,4 @@
-//! Alarms: what stops writes that need space.
+//! Alarms: replicated faults of members, which can stop writes that need space.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use crate::cluster::MemberId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Alarm {
-    /// Its store has reached the quota.
+    /// The member's store has reached the quota.
     Quota = 1,
-    /// Its disk is full.
+    /// The member's disk is full.
     DiskFull = 2,
-    /// Its store differs from that of other members.
+    /// The member's store differs from that of other members.
     Corrupt = 3,
 }
 
@@ -20,7 +20,7 @@ impl Alarm {
     /// All alarms.
     pub const ALL: [Self; 3] = [Self::Quota, Self::DiskFull, Self::Corrupt];
 
-    /// The name that etcd gives it.
+    /// Returns etcd's name for the alarm.
     pub fn name(self) -> &'static str {
         match self {
             Self::Quota | Self::DiskFull => "NOSPACE",
@@ -28,7 +28,7 @@ impl Alarm {
         }
     }
 
-    /// Returns its description.
+    /// Returns the alarm's cause, as shown to users.
     pub fn reason(self) -> &'static str {
         match self {
             Self::Quota => "the store has reached its quota (-quota-backend-bytes)",
@@ -37,25 +37,25 @@ impl Alarm {
         }
     }
 
-    /// The number that stands for it in the log.
+    /// Returns the number that encodes the alarm in the log.
     pub(crate) fn number(self) -> u8 {
         self as u8
     }
 
-    /// The alarm with this number.
+    /// Returns the alarm with this number.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|alarm| alarm.number() == number)
     }
 }
 
-/// An alarm of a member is raised, or ends.
+/// A command that raises or ends one alarm of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlarmChange {
-    /// The member.
+    /// The member that the alarm concerns.
     pub member: MemberId,
-    /// The alarm.
+    /// The alarm to raise or end.
     pub alarm: Alarm,
-    /// Whether it is active from now on.
+    /// Whether the alarm is raised (true) or ended (false).
     pub is_active: bool,
 }
 
@@ -64,7 +64,7 @@ pub struct AlarmChange {
 pub(crate) struct Alarms(BTreeSet<(MemberId, Alarm)>);
 
 impl Alarms {
-    /// Raise an alarm, or end it.
+    /// Raises or ends an alarm.
     pub(crate) fn set(&mut self, change: AlarmChange) {
         let entry = (change.member, change.alarm);
         if change.is_active {
@@ -74,7 +74,7 @@ impl Alarms {
         }
     }
 
-    /// End all alarms of a member.
+    /// Ends all alarms of a member.
     pub(crate) fn remove(&mut self, member: MemberId) {
         self.0.retain(|(other, _)| *other != member);
     }
@@ -88,18 +88,19 @@ impl Alarms {
         )
     }
 
-    /// All active alarms, sorted.
+    /// Returns all active alarms, sorted.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (MemberId, Alarm)> {
         self.0.iter().copied()
     }
 
-    /// The alarm because of which a cluster with this number of members refuses writes: a store that has reached the
-    /// quota, or what leaves fewer than a majority of sound members. A single full disk of three stops nothing.
+    /// Returns the alarm that stops writes in a cluster of `members` members. A quota alarm always does. Other alarms do only
+    /// if no majority is healthy, so one full disk of three stops nothing.
     pub(crate) fn stops_writes(&self, members: usize) -> Option<Alarm> {
         let (_, first) = self.0.first()?;
         if let Some((_, quota)) = self.0.iter().find(|(_, alarm)| *alarm == Alarm::Quota) {
             return Some(*quota);
         }
+
         let affected: BTreeSet<MemberId> = self.0.iter().map(|(member, _)| *member).collect();
         let sound = members.saturating_sub(affected.len());
         (sound < members / 2 + 1).then_some(*first)

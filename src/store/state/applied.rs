@@ -5,30 +5,31 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// Maximum runs of applied numbers per member. If there are more, the gap between the two oldest runs
-/// counts as applied: a command that is so old and was never applied is dropped.
+/// Maximum number of ranges of applied sequence numbers per member. Beyond it, the two oldest ranges are merged, so a very
+/// late command from the gap between them is dropped.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
 /// Maximum number of members, including removed ones. If there are more, the removed member with the lowest id
 /// is forgotten, or the member with the lowest id if none was removed.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 
-/// The numbers of the applied commands of each member, as runs from first to last.
+/// The sequence numbers of each member's applied commands, stored as ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
     members: OrdMap<MemberId, Runs>,
 }
 
-/// Runs of consecutive numbers, which neither touch nor overlap: from the first number to the last.
+/// Inclusive ranges of sequence numbers, as a map from first to last number. Ranges neither touch nor overlap.
 pub(crate) type Runs = OrdMap<u64, u64>;
 
 impl Applied {
-    /// Add a command. Returns false if it was applied before.
+    /// Records a command as applied. Returns false if it was applied before.
     pub(crate) fn insert(&mut self, id: CommandId) -> bool {
         if let Some(runs) = self.members.get_mut(&id.member) {
             return insert(runs, id.sequence);
         }
-        // Every member starts with a run of the number 0, which is not used.
+
+        // Start with the unused number 0, because every member's ranges must begin there.
         let mut runs = Runs::unit(0, 0);
         let new = insert(&mut runs, id.sequence);
         self.remember(id.member, runs);
@@ -42,17 +43,17 @@ impl Applied {
         run.is_some_and(|(_, last)| id.sequence <= *last)
     }
 
-    /// Close a removed member: commands of it that are still under way count as applied.
+    /// Marks all sequence numbers of a removed member as applied, so that its commands still in flight are skipped.
     pub(crate) fn close(&mut self, member: MemberId) {
         self.remember(member, Runs::unit(0, u64::MAX));
     }
 
-    /// Whether a member was closed, and is not forgotten.
+    /// Returns whether `member` is remembered as removed.
     pub(crate) fn is_closed(&self, member: MemberId) -> bool {
         self.members.get(&member).is_some_and(is_all)
     }
 
-    /// The closed members, by id.
+    /// Returns the members that are remembered as removed, ordered by id.
     pub(crate) fn closed(&self) -> impl Iterator<Item = MemberId> {
         let closed = self.members.iter().filter(|(_, runs)| is_all(runs));
         closed.map(|(&member, _)| member)
@@ -69,12 +70,12 @@ impl Applied {
         }
     }
 
-    /// The runs of all members.
+    /// Returns the ranges of applied sequence numbers, by member.
     pub(crate) fn members(&self) -> &OrdMap<MemberId, Runs> {
         &self.members
     }
 
-    /// Add the runs of one member from an image. Returns false, without a change, if they are not valid.
+    /// Restores one member's ranges from a snapshot. Returns false if they are invalid.
     pub(crate) fn restore(&mut self, member: MemberId, runs: Runs) -> bool {
         let mut end = None::<u64>;
         let valid = runs.iter().all(|(&first, &last)| {
@@ -82,15 +83,16 @@ impl Applied {
             end = Some(last);
             apart && first <= last
         });
+
         let bounded = runs.len() <= RUNS_MAX && self.members.len() < MEMBERS_MAX;
         let valid = valid && bounded && runs.contains_key(&0);
         valid && self.members.insert(member, runs).is_none()
     }
 }
 
-/// Add a number. Returns false if it is there already.
+/// Adds a sequence number, merging adjacent ranges. Returns false if it is already present.
 fn insert(runs: &mut Runs, number: u64) -> bool {
-    // Nearly every number follows the highest one.
+    // Try to extend the last range first, because nearly all numbers arrive in order.
     if let Some(&(first, last)) = runs.get_max()
         && last.checked_add(1) == Some(number)
         && let Some(last) = runs.get_mut(&first)
@@ -98,10 +100,12 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
         *last = number;
         return true;
     }
+
     let before = runs.get_prev(&number).map(|(&first, &last)| (first, last));
     if before.is_some_and(|(_, last)| number <= last) {
         return false;
     }
+
     let mut first = number;
     let mut last = number;
     if let Some((start, end)) = before
@@ -114,6 +118,7 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
     {
         last = end;
     }
+
     runs.insert(first, last);
     if runs.len() > RUNS_MAX {
         close_oldest_gap(runs);
@@ -121,7 +126,7 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
     true
 }
 
-/// Whether all numbers count as applied.
+/// Returns whether all numbers count as applied.
 fn is_all(runs: &Runs) -> bool {
     runs.get(&0) == Some(&u64::MAX)
 }

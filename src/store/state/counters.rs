@@ -74,14 +74,14 @@ pub struct Counts {
 }
 
 impl Counters {
-    /// Increment a counter of writes.
+    /// Increments a counter of writes.
     pub(crate) fn count(&mut self, counter: Counter) {
         if let Some(count) = Arc::make_mut(&mut self.writes).get_mut(counter as usize) {
             *count += 1;
         }
     }
 
-    /// Increment `success` or `fail`.
+    /// Increments the counter `success` or `fail`, depending on `result`.
     pub(crate) fn count_result<T, E>(
         &mut self,
         result: &Result<T, E>,
@@ -91,33 +91,33 @@ impl Counters {
         self.count(if result.is_ok() { success } else { fail });
     }
 
-    /// Count a read.
+    /// Counts a read as successful or failed.
     pub(crate) fn count_read(&self, found: bool) {
         let Reads {
             found: successes,
             failed,
         } = &*self.reads;
-        // Nothing depends on the order of these, or on two of them at once.
+        // Use relaxed ordering, because the counters are independent statistics.
         let count = if found { successes } else { failed };
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Count reads together with `other`.
+    /// Makes these counters share the read counts of `other`.
     pub(crate) fn share_reads(&mut self, other: &Self) {
         self.reads = Arc::clone(&other.reads);
     }
 
-    /// The counters of writes, in the order of [`Counter`].
+    /// Returns the counters of writes, in the order of [`Counter`].
     pub(crate) fn writes(&self) -> &[u64; COUNTERS] {
         &self.writes
     }
 
-    /// Set the counters of writes.
+    /// Sets the counters of writes.
     pub(crate) fn set_writes(&mut self, writes: [u64; COUNTERS]) {
         self.writes = Arc::new(writes);
     }
 
-    /// The current counts.
+    /// Returns the current counts.
     pub(crate) fn counts(&self) -> Counts {
         let [
             sets_success,
@@ -134,6 +134,7 @@ impl Counters {
             compare_and_delete_fail,
             expire_count,
         ] = *self.writes;
+
         Counts {
             gets_success: self.reads.found.load(Ordering::Relaxed),
             gets_fail: self.reads.failed.load(Ordering::Relaxed),

@@ -10,38 +10,39 @@ use crate::store::encoding::hash;
 use crate::store::watch::history::cost;
 use crate::store::{ClusterTime, Error, Outcome};
 
-/// Bounds of the single queue of cluster version 1.
+/// Maximum number of cached responses at cluster version 1.
 const V1_RESPONSES_MAX: usize = 10_000;
+/// Maximum bytes of cached responses at cluster version 1.
 const V1_BYTES_MAX: usize = 64 << 20;
 
 /// Size above which a response goes to the second queue, where it cannot evict ordinary ones.
 const LARGE_BYTES: usize = 4 << 10;
 
-/// Bounds of the two queues from cluster version 2, in bytes.
+/// Maximum bytes in the queues of ordinary and of large responses, from cluster version 2 on.
 const QUEUE_BYTES_MAX: [usize; 2] = [16 << 20, 48 << 20];
 
 /// The size of a response besides its events, in bytes.
 const REQUEST_BYTES: usize = 256;
 
-/// A request that was answered.
+/// An applied request with an idempotency key, and its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AnsweredRequest {
-    /// Its idempotency key.
+    /// The request's idempotency key.
     pub(crate) key: Bytes,
-    /// When it was applied.
+    /// The time at which the request was applied.
     pub(crate) time: ClusterTime,
-    /// A hash of the command, by which another request with the same key is noticed.
+    /// A hash of the command, to detect a different request that reuses the key.
     pub(crate) fingerprint: u64,
-    /// The response.
+    /// The response to return when the request is repeated.
     pub(crate) result: Result<Outcome, Error>,
 }
 
 /// The recent requests with an idempotency key. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdempotencyCache {
-    /// Ordinary and large responses.
+    /// The queue of ordinary responses, and the queue of large responses.
     queues: [Responses; 2],
-    /// `None` at cluster version 1, where a key is forgotten with its response.
+    /// The records of used keys, which outlive evicted responses. `None` at cluster version 1.
     pub(crate) receipts: Option<Receipts>,
 }
 
@@ -49,10 +50,10 @@ pub(crate) struct IdempotencyCache {
 #[derive(Clone, Debug, Default)]
 struct Responses {
     by_key: OrdMap<Bytes, Arc<AnsweredRequest>>,
-    /// The oldest first, each with its hash.
+    /// The requests with their hashes, oldest first.
     by_age: Vector<(Arc<AnsweredRequest>, u64)>,
     bytes: usize,
-    /// The sum of the hashes.
+    /// The wrapping sum of the requests' hashes.
     hash: u64,
 }
 
@@ -103,6 +104,7 @@ impl IdempotencyCache {
             Some(_) => (usize::MAX, QUEUE_BYTES_MAX[number]),
             None => (V1_RESPONSES_MAX, V1_BYTES_MAX),
         };
+
         let queue = &mut self.queues[number];
         queue.push(Arc::new(request), hash);
         while queue.by_age.len() > count_max || queue.bytes > bytes_max && queue.by_age.len() > 1 {
@@ -166,7 +168,7 @@ impl Responses {
     }
 }
 
-/// The size of a request in bytes, computed the same way on every member.
+/// Returns the size of a request in bytes, computed the same way on every member.
 fn size(request: &AnsweredRequest) -> usize {
     let answer = match &request.result {
         Ok(outcome) => outcome.events().iter().map(|event| cost(event)).sum(),

@@ -21,22 +21,22 @@ pub(crate) struct Entry {
 }
 
 impl Members {
-    /// The member with this id.
+    /// Returns the member with this id.
     pub(crate) fn get(&self, id: MemberId) -> Option<&Entry> {
         self.by_id.get(&id)
     }
 
-    /// All members, by id.
+    /// Returns all members, by id.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_id.values()
     }
 
-    /// Add or replace a member.
+    /// Adds or replaces a member whose key was written at the store index `written`.
     pub(crate) fn put(&mut self, member: Member, written: u64) {
         self.by_id.insert(member.id, Entry { member, written });
     }
 
-    /// Remove a member.
+    /// Removes a member and its client URLs.
     pub(crate) fn remove(&mut self, id: MemberId) -> Option<Entry> {
         self.client_urls.remove(&id);
         self.by_id.remove(&id)
@@ -47,7 +47,7 @@ impl Members {
         &self.client_urls
     }
 
-    /// Sets the client URLs of `id`. Returns false, and keeps none, if there are none or it is no member.
+    /// Sets a member's client URLs. If `urls` is empty or `id` is not a member, clears them and returns false.
     pub(crate) fn set_client_urls(&mut self, id: MemberId, urls: Vec<String>) -> bool {
         let is_kept = !urls.is_empty() && self.by_id.contains_key(&id);
         if is_kept {

@@ -1,4 +1,4 @@
-//! The membership state of cluster version 4: the origin of the cluster, join permits, and held learners.
+//! The membership state of cluster version 4: the cluster's origin, join permits, and learners that await promotion.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -8,14 +8,15 @@ use crate::cluster::{MemberId, Permit};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Origin {
-    /// From our own options.
+    /// Formed from oxetcd's own options.
     #[default]
     Native,
-    /// From etcd 3's options or data; no majority of its initial voters has joined yet.
+    /// Forming from etcd 3's options or data: a majority of the initial voters has yet to join.
     Etcd3Forming,
-    /// From etcd 3's options or data.
+    /// Formed from etcd 3's options or data.
     Etcd3,
-    /// The same, and all permits of voters are those of initial voters, of which a majority has joined.
+    /// Formed from etcd 3's options or data by a majority of the initial voters. Every remaining voter permit belongs to an
+    /// initial voter.
     Etcd3Incomplete,
 }
 
@@ -40,12 +41,12 @@ pub(crate) struct Permits {
 }
 
 impl Permits {
-    /// Ends the permit or the hold of `id`. Returns whether it had one.
+    /// Removes the join permit of `id`, and its status as a learner that awaits promotion. Returns whether it had either.
     pub(crate) fn remove(&mut self, id: MemberId) -> bool {
         self.by_id.remove(&id).is_some() | self.held.remove(&id).is_some()
     }
 
-    /// Passes the permit or the hold of `old` to the member that replaces it.
+    /// Moves the join permit and the learner status of `old` to its replacement `id`.
     pub(crate) fn transfer(&mut self, old: MemberId, id: MemberId) {
         if let Some(permit) = self.by_id.remove(&old) {
             self.by_id.insert(id, Permit { id, ..permit });

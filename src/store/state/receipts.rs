@@ -19,13 +19,13 @@ const FREED_MAX: usize = 1024;
 /// The record of one applied request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
-    /// The [`hash::wide`] of its idempotency key.
+    /// The [`hash::wide`] of the request's idempotency key.
     pub(crate) key: [u64; 2],
-    /// The time at which it was applied.
+    /// The time at which the request was applied.
     pub(crate) time: ClusterTime,
-    /// The hash of its command.
+    /// The hash of the request's command.
     pub(crate) fingerprint: u64,
-    /// The store's index after it; `None` if it failed.
+    /// The store's index after the request; `None` if the request failed.
     pub(crate) index: Option<u64>,
 }
 
@@ -50,7 +50,7 @@ impl Receipt {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts {
     by_age: Vector<Receipt>,
-    /// The position of each key's latest receipt, counting the freed ones.
+    /// The position of each key's latest receipt: its index in `by_age` plus `freed`.
     positions: OrdMap<[u64; 2], usize>,
     freed: usize,
     hash: u64,
@@ -78,8 +78,9 @@ impl Receipts {
             let Some(oldest) = self.by_age.front().filter(|oldest| oldest.is_expired(now)) else {
                 return;
             };
+
             self.hash = self.hash.wrapping_sub(oldest.hash());
-            // The key may have been used again since it expired.
+            // Remove the key only if it points to this receipt, because it may have been reused since it expired.
             if self.positions.get(&oldest.key) == Some(&self.freed) {
                 self.positions.remove(&oldest.key);
             }
@@ -98,7 +99,7 @@ impl Receipts {
         &self.by_age
     }
 
-    /// Returns the sum of their hashes.
+    /// Returns the wrapping sum of the receipts' hashes.
     pub(super) fn hash(&self) -> u64 {
         self.hash
     }

@@ -13,24 +13,24 @@ use crate::store::{ClusterTime, NodeView, Path, Step, Walk};
 pub struct FoundNode {
     path: Path,
     node: Node,
-    /// For a directory: the tree at that time.
+    /// A snapshot of the tree at the time of the read, if the node is a directory.
     tree: Option<OrdMap<Path, Node>>,
     /// The keys that a listing shows.
     shown: Shown,
 }
 
-/// A node with the nodes below it, as a whole.
+/// A fully collected listing: a node and the nodes below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// The node.
+    /// The node at the top of this listing.
     pub node: NodeView,
-    /// Its children by name, hidden ones only if requested; empty for a file, and for the directories below the
-    /// requested one unless the listing is recursive.
+    /// The children, sorted by name; hidden ones only if requested. Empty for a file, and for subdirectories unless the
+    /// listing is recursive.
     pub nodes: Vec<Listing>,
 }
 
 impl FoundNode {
-    /// The `node` at `path` in `tree`.
+    /// Creates a handle for the `node` at `path` in `tree`.
     pub(crate) fn new(path: &Path, node: &Node, tree: &OrdMap<Path, Node>) -> Self {
         Self {
             path: path.clone(),
@@ -40,14 +40,14 @@ impl FoundNode {
         }
     }
 
-    /// The same node, with hidden keys in its listing if `hidden`.
+    /// Sets whether the listing includes hidden keys.
     #[must_use]
     pub fn with_hidden(mut self, hidden: bool) -> Self {
         self.shown.hidden = hidden;
         self
     }
 
-    /// The same node, with only those keys in its listing that `caller` may read; nothing below others is shown.
+    /// Restricts the listing to the keys that `caller` may read. Nothing below an unreadable directory is shown.
     #[must_use]
     pub(crate) fn visible_to<'a>(
         mut self,
@@ -60,29 +60,30 @@ impl FoundNode {
         self
     }
 
-    /// Whether it is a directory.
+    /// Returns whether the node is a directory.
     pub fn is_directory(&self) -> bool {
         self.node.is_directory()
     }
 
-    /// The node at the time `now`.
+    /// Returns the node without its children, with the TTL that remains at `now`.
     pub fn view(&self, now: ClusterTime) -> NodeView {
         self.node.view(&self.path, now)
     }
 
-    /// The node with its children, or with all nodes below it if `recursive`, at the time `now`; one after the other.
+    /// Iterates over the node and its children, or all its descendants if `recursive`. TTLs are computed for `now`.
     pub fn walk(self, recursive: bool, now: ClusterTime) -> Walk {
         let tree = self.tree.unwrap_or_default();
         Walk::new((self.path, self.node), tree, recursive, self.shown, now)
     }
 
-    /// The same as [`FoundNode::walk`], as a whole.
+    /// Collects the nodes of [`FoundNode::walk`] into a tree.
     pub fn listing(self, recursive: bool, now: ClusterTime) -> Listing {
         let mut whole = Listing {
             node: self.view(now),
             nodes: Vec::new(),
         };
-        // The nodes that have begun below it.
+
+        // Keep unfinished nodes on a stack, so that each can be attached to its parent when it ends.
         let mut open: Vec<Listing> = Vec::new();
         for step in self.walk(recursive, now).skip(1) {
             match step {

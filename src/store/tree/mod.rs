@@ -25,7 +25,7 @@ pub(super) struct Tree {
     nodes: OrdMap<Path, Node>,
     /// The nodes with a deadline, earliest first; derived from `nodes`.
     deadlines: OrdSet<(ClusterTime, Path)>,
-    /// Derived from `nodes`.
+    /// The total size and hash, derived from `nodes`.
     totals: Totals,
 }
 
@@ -51,7 +51,7 @@ impl Totals {
 }
 
 impl Tree {
-    /// A tree with only the root.
+    /// Creates a tree with only the root.
     pub(super) fn new() -> Self {
         Self {
             nodes: OrdMap::unit(Path::root(), Node::directory(0)),
@@ -60,27 +60,27 @@ impl Tree {
         }
     }
 
-    /// All nodes, parents before children.
+    /// Returns all nodes, parents before children.
     pub(super) fn nodes(&self) -> &OrdMap<Path, Node> {
         &self.nodes
     }
 
-    /// The length of all keys and values, in bytes.
+    /// Returns the length of all keys and values, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.totals.bytes
     }
 
-    /// A hash of all nodes, except the root, which never changes.
+    /// Returns a hash of all nodes, except the root, which never changes.
     pub(super) fn hash(&self) -> u64 {
         self.totals.hash
     }
 
-    /// The node at `path`, if there is one.
+    /// Returns the node at `path`, if there is one.
     pub(super) fn get(&self, path: &Path) -> Option<&Node> {
         self.nodes.get(path)
     }
 
-    /// The node at `path`; `index` is the store's, for the error.
+    /// Returns the node at `path`. `index` is the store index to report in an error.
     ///
     /// # Errors
     ///
@@ -93,12 +93,12 @@ impl Tree {
         }
     }
 
-    /// The direct children of the directory `path`, by name.
+    /// Returns the direct children of the directory `path`, by name.
     pub(super) fn children(&self, path: &Path) -> impl Iterator<Item = (&Path, &Node)> {
         children_after(&self.nodes, path, None)
     }
 
-    /// Put a node at `path`, replacing an existing one. Its parent must exist.
+    /// Puts a node at `path`, replacing an existing one. Its parent must exist.
     pub(super) fn put(&mut self, path: Path, node: Node) {
         let deadline = node.deadline;
         self.totals.add(&path, &node);
@@ -106,8 +106,8 @@ impl Tree {
         self.account_for_replaced(&path, before.as_ref(), deadline);
     }
 
-    /// Replace the node at `path`, if there is one, by what `change` makes of it. Returns the key as the tree has it,
-    /// for events to share, and the node before.
+    /// Replaces the node at `path`, if it exists, with the result of `change`. Returns the stored key, whose allocation
+    /// events can share, and the previous node.
     ///
     /// # Errors
     ///
@@ -120,15 +120,17 @@ impl Tree {
         let Some((key, node)) = self.nodes.get_key_value_mut(path) else {
             return Ok(None);
         };
+
         let new = change(node)?;
         let deadline = new.deadline;
         self.totals.add(path, &new);
-        let (key, before) = (key.clone(), std::mem::replace(node, new));
+        let key = key.clone();
+        let before = std::mem::replace(node, new);
         self.account_for_replaced(path, Some(&before), deadline);
         Ok(Some((key, before)))
     }
 
-    /// Account for the node `before`, which was replaced by one with this deadline.
+    /// Updates the totals and the deadline index after `before` was replaced by a node with this `deadline`.
     fn account_for_replaced(
         &mut self,
         path: &Path,
@@ -138,6 +140,7 @@ impl Tree {
         if let Some(before) = before {
             self.totals.subtract(path, before);
         }
+
         let old = before.and_then(|before| before.deadline);
         if old != deadline {
             self.remove_deadline(old, path.clone());
@@ -147,7 +150,7 @@ impl Tree {
         }
     }
 
-    /// Create the missing directories above `path`, at index `index` + 1.
+    /// Creates the missing directories above `path`, at index `index` + 1.
     ///
     /// # Errors
     ///
@@ -159,6 +162,7 @@ impl Tree {
         if self.get(&parent).is_some_and(Node::is_directory) {
             return Ok(());
         }
+
         for directory in parent.ancestors_and_self() {
             match self.nodes.get(&directory) {
                 Some(node) if node.is_directory() => {}
@@ -173,7 +177,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Remove the node at `path` with all nodes below it. Returns the keys that were below, sorted.
+    /// Removes the node at `path` with all nodes below it. Returns the keys that were below, sorted.
     pub(super) fn remove(&mut self, path: &Path) -> Box<[Path]> {
         let below = self.below(path);
         for removed in below.iter().chain([path]) {
@@ -185,25 +189,26 @@ impl Tree {
         below
     }
 
-    /// The earliest deadline and its key.
+    /// Returns the earliest deadline and its key.
     pub(super) fn next_deadline(&self) -> Option<&(ClusterTime, Path)> {
         self.deadlines.get_min()
     }
 
-    /// The earliest deadline after `time`.
+    /// Returns the earliest deadline after `time`.
     pub(super) fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
-        // Nothing sorts before the root: a deadline at the next instant comes after this bound.
+        // Use the root in the bound, because it sorts before every other key with the same deadline.
         let least = (time.plus(Duration::from_nanos(1)), Path::root());
         let (deadline, _) = self.deadlines.range(least..).next()?;
         Some(*deadline)
     }
 
-    /// All keys below `path`, sorted.
+    /// Returns all keys below `path`, sorted.
     pub(super) fn below(&self, path: &Path) -> Box<[Path]> {
         let mut below = Vec::new();
         if !self.get(path).is_some_and(Node::is_directory) {
             return below.into();
         }
+
         for levels in 1.. {
             let found = below.len();
             below.extend(level_below(&self.nodes, path, levels).map(|(path, _)| path.clone()));
@@ -214,7 +219,7 @@ impl Tree {
         below.into()
     }
 
-    /// The number of nodes below `path`, at all levels, up to `most`.
+    /// Counts the descendants of `path`, stopping at `most`.
     pub(super) fn count_below(&self, path: &Path, most: usize) -> usize {
         let mut count = 0;
         for levels in 1.. {
@@ -246,12 +251,12 @@ impl Tree {
     }
 }
 
-/// The length of a key and its value, in bytes.
+/// Returns the length of a key and its value, in bytes.
 fn length(path: &Path, node: &Node) -> usize {
     path.text().len() + node.value.as_ref().map_or(0, |value| value.len())
 }
 
-/// The direct children of the directory `path`, by name: those after the child `last`, or all.
+/// Returns the direct children of the directory `path` in name order, starting after `last` if it is given.
 pub(super) fn children_after<'a>(
     nodes: &'a OrdMap<Path, Node>,
     path: &Path,
@@ -266,7 +271,7 @@ pub(super) fn children_after<'a>(
     })
 }
 
-/// The keys exactly `levels` levels below `path`, sorted.
+/// Returns the keys exactly `levels` levels below `path`, sorted.
 fn level_below<'a>(
     nodes: &'a OrdMap<Path, Node>,
     path: &Path,

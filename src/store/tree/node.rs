@@ -8,16 +8,16 @@ use crate::store::{ClusterTime, Content, NodeView, Path, Value};
 pub(crate) struct Node {
     /// A file's value; none for a directory.
     pub(crate) value: Option<Value>,
-    /// The index of its creation.
+    /// The store index at which the node was created.
     pub(crate) created: u64,
-    /// The index of its last change; that of a directory does not change.
+    /// The store index of the node's last change. For a directory, it never changes.
     pub(crate) modified: u64,
-    /// The time at which it expires.
+    /// The time at which the node expires.
     pub(crate) deadline: Option<ClusterTime>,
 }
 
 impl Node {
-    /// A node that is created at index `index`.
+    /// Creates a node whose creation and modification index is `index`.
     pub(crate) fn new(content: &Content, index: u64, deadline: Option<ClusterTime>) -> Self {
         let value = match content {
             Content::Value(value) => Some(Value::from(&value[..])),
@@ -31,17 +31,17 @@ impl Node {
         }
     }
 
-    /// A directory that is created at index `index`, without a deadline.
+    /// Creates a permanent directory at the store index `index`.
     pub(crate) fn directory(index: u64) -> Self {
         Self::new(&Content::Directory, index, None)
     }
 
-    /// Whether it is a directory.
+    /// Returns whether the node is a directory.
     pub(crate) fn is_directory(&self) -> bool {
         self.value.is_none()
     }
 
-    /// The hash of the node at `path`. The formula is a part of the peer protocol.
+    /// Returns the hash of the node at `path`. The formula is a part of the peer protocol.
     pub(crate) fn hash(&self, path: &Path) -> u64 {
         hash::numbers([
             hash::bytes(path.text().as_bytes()),
@@ -52,7 +52,7 @@ impl Node {
         ])
     }
 
-    /// The node as shown in responses and events at the time `now`.
+    /// Returns the node as shown in responses and events at the time `now`.
     pub(crate) fn view(&self, path: &Path, now: ClusterTime) -> NodeView {
         NodeView {
             path: path.clone(),
@@ -67,7 +67,7 @@ impl Node {
         }
     }
 
-    /// The node as shown in the event that removed it at index `index`.
+    /// Returns the node as shown in the event that removed it at index `index`.
     pub(crate) fn view_removed(&self, path: &Path, index: u64) -> NodeView {
         NodeView {
             path: path.clone(),
@@ -81,9 +81,10 @@ impl Node {
     }
 }
 
-/// Whole seconds from `now` to `deadline`, rounded up; negative after it.
+/// Returns whole seconds from `now` to `deadline`, rounded up; negative after it.
 fn seconds_left(deadline: ClusterTime, now: ClusterTime) -> i64 {
-    let (left, over) = (deadline.since(now), now.since(deadline));
+    let left = deadline.since(now);
+    let over = now.since(deadline);
     let left = left.as_secs() + u64::from(left.subsec_nanos() > 0);
     left.cast_signed() - over.as_secs().cast_signed()
 }

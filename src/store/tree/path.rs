@@ -1,4 +1,4 @@
-//! Keys, normalized.
+//! Normalized keys of the v2 tree.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,16 +29,16 @@ pub enum PathError {
     /// Deeper than [`PATH_LEVELS_MAX`].
     #[error("the key has more than {PATH_LEVELS_MAX} levels")]
     TooDeep,
-    /// It contains a NUL, which no tool can show or type.
+    /// The key contains a NUL, which no tool can show or type.
     #[error("the key contains a NUL")]
     Nul,
-    /// It is not a single name: it is empty, `.` or `..`, or contains a slash.
+    /// The text is not a single name: it is empty, `.` or `..`, or contains a slash.
     #[error("the name is empty, \".\" or \"..\", or contains a slash")]
     NotAName,
 }
 
 impl Path {
-    /// The root of the tree.
+    /// Returns the root of the tree.
     pub fn root() -> Self {
         Self {
             depth: 0,
@@ -46,7 +46,7 @@ impl Path {
         }
     }
 
-    /// The key with this text, after [normalization](Path::clean).
+    /// Parses a key, after [normalizing](Path::clean) the text.
     ///
     /// # Errors
     ///
@@ -54,7 +54,7 @@ impl Path {
     /// - [`PathError::TooDeep`]: it has more than [`PATH_LEVELS_MAX`] levels.
     /// - [`PathError::Nul`]: it contains a NUL.
     pub fn parse(text: &str) -> Result<Self, PathError> {
-        // Most texts are normalized, and are not copied twice.
+        // Skip normalization if the text needs none, which is usual and saves a copy.
         if let Some(levels) = count_levels(text) {
             return Self::checked(text, levels);
         }
@@ -62,8 +62,8 @@ impl Path {
         Self::checked(&clean, count_levels(&clean).unwrap_or_default())
     }
 
-    /// The normalized form of any text: absolute, without `//`, `.` and a trailing slash, and with `..` resolved
-    /// (not above the root). It may be too long for a key.
+    /// Returns the normalized form of any text: absolute, without `//`, `.` and a trailing slash, and with `..` resolved (not
+    /// above the root). It may be too long for a key.
     pub fn clean(text: &str) -> String {
         let mut parts: Vec<&str> = Vec::new();
         for part in text.split('/') {
@@ -75,6 +75,7 @@ impl Path {
                 name => parts.push(name),
             }
         }
+
         let mut clean = String::with_capacity(text.len() + 1);
         for part in &parts {
             clean.push('/');
@@ -86,7 +87,7 @@ impl Path {
         clean
     }
 
-    /// The key named `name` in this directory.
+    /// Returns the key named `name` in this directory.
     ///
     /// # Errors
     ///
@@ -95,6 +96,7 @@ impl Path {
         if matches!(name, "" | "." | "..") || name.contains('/') {
             return Err(PathError::NotAName);
         }
+
         let mut text = String::with_capacity(self.text.len() + 1 + name.len());
         text.push_str(self.prefix());
         text.push('/');
@@ -102,7 +104,7 @@ impl Path {
         Self::checked(&text, self.depth() + 1)
     }
 
-    /// The directory of this key; none for the root.
+    /// Returns the directory of this key; none for the root.
     pub fn parent(&self) -> Option<Self> {
         let depth = self.depth.checked_sub(1)?;
         let end = self.text.rfind('/')?;
@@ -113,54 +115,54 @@ impl Path {
         })
     }
 
-    /// The key as text, such as `/a/b`.
+    /// Returns the key as text, such as `/a/b`.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The last component; empty for the root.
+    /// Returns the last component; empty for the root.
     pub fn name(&self) -> &str {
         let slash = memchr::memrchr(b'/', self.text.as_bytes());
         &self.text[slash.map_or(0, |at| at + 1)..]
     }
 
-    /// The components, from the top; none for the root.
+    /// Returns the components, from the top; none for the root.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.text[1..].split('/').take(self.depth())
     }
 
-    /// The number of components; 0 for the root.
+    /// Returns the number of components; 0 for the root.
     pub fn depth(&self) -> usize {
         usize::from(self.depth)
     }
 
-    /// Whether this is the root.
+    /// Returns whether this is the root.
     pub fn is_root(&self) -> bool {
         self.depth == 0
     }
 
-    /// Whether its name starts with `_`: listings of its directory do not show it.
+    /// Returns whether the key's name starts with `_`, which hides it from listings.
     pub fn is_hidden(&self) -> bool {
         self.name().starts_with('_')
     }
 
-    /// Whether this is `directory` or a key below it.
+    /// Returns whether this is `directory` or a key below it.
     pub fn starts_with(&self, directory: &Self) -> bool {
         self == directory || self.is_below(directory)
     }
 
-    /// Whether this is a key below `directory`, at any depth.
+    /// Returns whether this is a key below `directory`, at any depth.
     pub fn is_below(&self, directory: &Self) -> bool {
         self.depth > directory.depth && self.below(directory).is_some()
     }
 
-    /// Whether this is below `directory`, and it or a directory between them is hidden.
+    /// Returns whether this is below `directory`, and it or a directory between them is hidden.
     pub fn is_hidden_from(&self, directory: &Self) -> bool {
         self.below(directory)
             .is_some_and(|rest| rest.contains("/_"))
     }
 
-    /// The directories above this key, from the top and without the root, and then this key.
+    /// Returns the directories above this key, from the top and without the root, and then this key.
     pub fn ancestors_and_self(&self) -> impl Iterator<Item = Self> {
         let ends = self.text.match_indices('/').map(|(at, _)| at).skip(1);
         let whole = (!self.is_root()).then_some(self.text.len());
@@ -170,17 +172,17 @@ impl Path {
         })
     }
 
-    /// The text, shared.
+    /// Returns the key's text without copying it.
     pub(crate) fn shared_text(&self) -> Arc<str> {
         Arc::clone(&self.text)
     }
 
-    /// The common prefix of all keys below this one, without the slash at its end.
+    /// Returns the common prefix of all keys below this one, without the slash at its end.
     pub(crate) fn prefix(&self) -> &str {
         if self.is_root() { "" } else { &self.text }
     }
 
-    /// A lower bound of all keys exactly `levels` levels (at least 1) below this one.
+    /// Returns a lower bound of all keys exactly `levels` levels (at least 1) below this one.
     pub(crate) fn lower_bound_below(&self, levels: u16) -> Self {
         Self {
             depth: self.depth.saturating_add(levels),
@@ -188,13 +190,13 @@ impl Path {
         }
     }
 
-    /// The rest of this text after `directory`, from the slash, if this key is below it.
+    /// Returns the part of this key after `directory`, with its leading slash, or `None` if the key is not below it.
     fn below(&self, directory: &Self) -> Option<&str> {
         let rest = self.text.strip_prefix(directory.prefix())?;
         (rest.len() > 1 && rest.starts_with('/')).then_some(rest)
     }
 
-    /// A key with a text that is already normalized and has this number of levels.
+    /// Creates a key from normalized text with `levels` components, after checking its length, depth and characters.
     fn checked(text: &str, levels: usize) -> Result<Self, PathError> {
         if text.len() > PATH_BYTES_MAX {
             return Err(PathError::TooLong);
@@ -202,6 +204,7 @@ impl Path {
         if memchr::memchr(0, text.as_bytes()).is_some() {
             return Err(PathError::Nul);
         }
+
         match u16::try_from(levels) {
             Ok(depth) if levels <= PATH_LEVELS_MAX => Ok(Self {
                 depth,
@@ -212,14 +215,13 @@ impl Path {
     }
 }
 
-/// The key as text.
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-/// The number of levels of a normalized text; none if it is not normalized.
+/// Returns the number of levels of a normalized text; none if it is not normalized.
 fn count_levels(text: &str) -> Option<usize> {
     match text.strip_prefix('/')? {
         "" => Some(0),
@@ -227,10 +229,13 @@ fn count_levels(text: &str) -> Option<usize> {
     }
 }
 
-/// The number of parts of the text, between slashes, if each is a name: none is empty, `.` or `..`.
+/// Counts the slash-separated components of `text`. Returns `None` if any is empty, `.` or `..`.
 pub fn count_names(text: &str) -> Option<usize> {
-    let (bytes, mut count, mut start) = (text.as_bytes(), 1, 0);
+    let bytes = text.as_bytes();
     let is_name = |part: &[u8]| !matches!(part, b"" | b"." | b"..");
+
+    let mut count = 1;
+    let mut start = 0;
     for (at, byte) in bytes.iter().enumerate() {
         if *byte == b'/' {
             if !is_name(&bytes[start..at]) {

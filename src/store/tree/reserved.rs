@@ -1,4 +1,4 @@
-//! The keys of the cluster itself.
+//! The keys that are reserved for the cluster's own use.
 
 use crate::store::transaction::Operation;
 use crate::store::{Command, Path};
@@ -9,15 +9,15 @@ pub const MACHINES: &str = "/_etcd/machines";
 /// The key of the cluster's settings.
 pub const CONFIG: &str = "/_etcd/config";
 
-/// The directory in which members record the calls that wait in, or have left, the queue of a v3 lock. To the store its keys are like
-/// any others; members refuse the writes of clients before they propose them.
+/// The directory in which members record the calls that wait in, or have left, the queue of a v3 lock. The store does not
+/// protect these keys; members refuse client writes to them before proposing.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
-/// The directory of them all.
+/// The parent directory of all reserved keys.
 pub(crate) const ETCD: &str = "/_etcd";
 
-/// The key of a client's command if the command would change what only membership commands may write: a key at
-/// or below [`MACHINES`] or [`CONFIG`], or above both.
+/// Returns the reserved key that a client's command would change, if any: a key at or below [`MACHINES`] or [`CONFIG`], or
+/// their parent. Only membership commands may write those.
 pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }
@@ -27,17 +27,20 @@ pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
 }
 
-/// Returns a key that a command changes and `matches` accepts. Its second argument says that a key below it is created.
+/// Returns a key that the command changes and that satisfies `matches`. The predicate's second argument is true if the
+/// command only creates a child of the key.
 fn find_changed(command: &Command, matches: fn(&Path, bool) -> bool) -> Option<&Path> {
     if let Command::Once { command, .. } | Command::Checked { command, .. } = command {
         return find_changed(command, matches);
     }
+
     if let Command::Transaction(transaction) = command {
         let changes = transaction.operations().filter(|change| !change.is_read());
         return changes
             .map(Operation::path)
             .find(|path| matches(path, false));
     }
+
     let made_below = matches!(command, Command::CreateInOrder { .. });
     command.path().filter(|path| matches(path, made_below))
 }
@@ -56,8 +59,8 @@ fn is_at_or_below(text: &str, key: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Whether the cluster itself wrote a key: the root, [`MACHINES`], [`CONFIG`], [`WITHDRAWN`], and the keys between and below
-/// them.
+/// Returns whether the cluster itself wrote a key: the root, [`MACHINES`], [`CONFIG`], [`WITHDRAWN`], and the keys between
+/// and below them.
 pub(crate) fn is_internal(path: &Path) -> bool {
     let text = path.text();
     path.is_root()

@@ -1,4 +1,4 @@
-//! A listing, node by node, as far as its reader takes it.
+//! Lazy, node-by-node iteration over a directory listing.
 
 use std::sync::Arc;
 use std::vec::IntoIter;
@@ -13,12 +13,12 @@ use crate::store::{ClusterTime, NodeView, Path};
 /// Number of a directory's nodes that are looked up at once.
 const BATCH: usize = 256;
 
-/// The keys that a listing shows. Nothing below others is shown.
+/// The filter of a listing. An excluded directory also hides everything below it.
 #[derive(Default)]
 pub(crate) struct Shown {
-    /// Hidden ones too.
+    /// Whether hidden keys are included.
     pub(crate) hidden: bool,
-    /// Only those that this caller may read.
+    /// The access rules and the caller, if only keys that the caller may read are included.
     pub(crate) caller: Option<(Arc<Rules>, Principal)>,
     /// The name that `${host}` stands for.
     pub(crate) host: Option<Box<str>>,
@@ -27,23 +27,23 @@ pub(crate) struct Shown {
 /// One step of a listing. The nodes below a node come between its beginning and its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A node begins.
+    /// The start of a node, before its children.
     Begin {
-        /// The node.
+        /// The node, without its children.
         node: NodeView,
-        /// Its place.
+        /// The node's position among its siblings.
         place: Place,
     },
-    /// The last node that began and has not ended ends.
+    /// The end of the innermost open node, after its children.
     End {
-        /// Whether nodes below it were listed.
+        /// Whether any children of the node were listed.
         has_nodes: bool,
-        /// The index of its last change.
+        /// The store index of the node's last change.
         modified: u64,
-        /// The index of its creation.
+        /// The store index at which the node was created.
         created: u64,
     },
-    /// Many nodes were looked up, and none of them is listed.
+    /// A whole batch of nodes was filtered out. This step bounds the work of one call to `next`.
     Skipped,
 }
 
@@ -52,22 +52,22 @@ pub enum Step {
 pub enum Place {
     /// The node that was read.
     Top,
-    /// The first one listed below its directory.
+    /// The first listed child of a directory.
     First,
-    /// A later one.
+    /// A child that follows a listed sibling.
     Later,
 }
 
-/// A listing of the tree as it was when its node was found. It holds a clone of the tree, which shares its structure,
-/// and never more than a few nodes.
+/// An iterator over a listing, as of the time of the read. It holds a copy-on-write clone of the tree, and buffers only one
+/// batch of nodes per level.
 pub struct Walk {
     tree: OrdMap<Path, Node>,
     recursive: bool,
     shown: Shown,
     now: ClusterTime,
-    /// The node that was found, until it begins.
+    /// The top node, until its [`Step::Begin`] is emitted.
     first: Option<(Path, Node)>,
-    /// The nodes that have begun and not ended, the deepest last.
+    /// The stack of nodes whose [`Step::End`] is still to come, the deepest last.
     open: Vec<OpenNode>,
 }
 
@@ -75,18 +75,18 @@ struct OpenNode {
     path: Path,
     modified: u64,
     created: u64,
-    /// Whether there may be more nodes below it to look up.
+    /// Whether the node may have more children to fetch.
     has_more: bool,
-    /// The last one that was looked up.
+    /// The last fetched child, after which the next batch starts.
     last: Option<Path>,
     /// The nodes that were looked up and are not listed yet.
     next: IntoIter<(Path, Node)>,
-    /// Whether one was listed.
+    /// Whether any child has been listed.
     has_nodes: bool,
 }
 
 impl Walk {
-    /// The listing of `node` at `path` in `tree`, with all levels below it if `recursive`, at the time `now`.
+    /// Creates the listing of `node` at `path` in `tree`, with all levels below it if `recursive`, at the time `now`.
     pub(crate) fn new(
         (path, node): (Path, Node),
         tree: OrdMap<Path, Node>,
@@ -104,7 +104,7 @@ impl Walk {
         }
     }
 
-    /// Whether all nodes have ended.
+    /// Returns whether the walk has emitted all its steps.
     pub fn has_ended(&self) -> bool {
         self.first.is_none() && self.open.is_empty()
     }
@@ -132,6 +132,7 @@ impl Iterator for Walk {
         if let Some((path, node)) = self.first.take() {
             return Some(self.begin(path, node, Place::Top));
         }
+
         let open = self.open.last_mut()?;
         if open.has_more && open.next.len() == 0 {
             open.look_up(&self.tree, &self.shown);
@@ -139,6 +140,7 @@ impl Iterator for Walk {
                 return Some(Step::Skipped);
             }
         }
+
         if let Some((path, node)) = open.next.next() {
             let place = if std::mem::replace(&mut open.has_nodes, true) {
                 Place::Later
@@ -147,6 +149,7 @@ impl Iterator for Walk {
             };
             return Some(self.begin(path, node, place));
         }
+
         let ended = self.open.pop()?;
         Some(Step::End {
             has_nodes: ended.has_nodes,
@@ -157,7 +160,7 @@ impl Iterator for Walk {
 }
 
 impl OpenNode {
-    /// Look up the next nodes below this one.
+    /// Fetches and filters the next batch of this node's children.
     fn look_up(&mut self, tree: &OrdMap<Path, Node>, shown: &Shown) {
         let nodes = children_after(tree, &self.path, self.last.as_ref()).take(BATCH);
         let mut nodes: Vec<_> = nodes
@@ -165,13 +168,14 @@ impl OpenNode {
             .collect();
         self.has_more = nodes.len() == BATCH;
         self.last = nodes.last().map(|(path, _)| path.clone());
+
         nodes.retain(|(path, _)| shown.includes(path));
         self.next = nodes.into_iter();
     }
 }
 
 impl Shown {
-    /// Whether a listing shows the node at `path`, and what is below it.
+    /// Returns whether a listing shows the node at `path`, and what is below it.
     fn includes(&self, path: &Path) -> bool {
         let may_read = |(rules, caller): &(Arc<Rules>, Principal)| {
             let host = self.host.as_deref();

@@ -1,4 +1,4 @@
-//! A server as a daemon: signals, readiness, status, watchdog, and reloading the configuration.
+//! Runs a server as a daemon: handles signals, notifies systemd, and reloads the configuration.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,21 +22,21 @@ use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
 use crate::store::Store;
 
-/// The extension of the start timeout, and how often it is sent: replaying a large log, and waiting for other
-/// members, has no time limit.
+/// How far each notification extends systemd's start timeout. It is repeated, because replaying a large log or waiting
+/// for other members can take arbitrarily long.
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Longest time between two checks of the status; it is reported if it changed. A new index alone waits that long.
+/// The maximum interval between status checks. If only the index has changed, systemd learns of it at the next check.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Time between two checks of the leader and the members.
+/// The polling interval for changes of leader or membership.
 const LEADER_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Time between two checks whether a certificate expires soon.
+/// The interval between checks for certificates that expire soon.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Run a server until a signal stops it. `read` reads the configuration again, for a reload.
+/// Runs a server until a signal stops it. Each reload calls `read` for the new configuration.
 ///
 /// # Errors
 ///
@@ -49,8 +49,9 @@ pub(crate) fn run_until_signal(
 ) -> Result<(), Failure> {
     systemd::check_environment_files()?;
     other_etcd::check(&to_installed(&config.data_dir))?;
-    let owned = config.etcd_files.as_ref().map(|files| &files.data_dir);
-    match switch_to_owner(owned.unwrap_or(&config.data_dir)) {
+
+    let etcd_data_dir = config.etcd_files.as_ref().map(|files| &files.data_dir);
+    match switch_to_owner(etcd_data_dir.unwrap_or(&config.data_dir)) {
         Ok(None) => {}
         Ok(Some(user)) => {
             let directory = config.data_dir.display();
@@ -61,13 +62,17 @@ pub(crate) fn run_until_signal(
             config.data_dir.display()
         ),
     }
+
     install_restore(&mut config)?;
-    // Before other threads are started.
+
+    // Take the inherited sockets now, because that must be done before other threads start.
     let sockets = Sockets::inherited()?;
+
     let runtime = tokio::runtime::Runtime::new()
         .map_err(|error| format!("cannot start the async runtime: {error}"))?;
     let result = runtime.block_on(serve(config, sockets, logging, read));
-    // Responses to clients that do not read are not waited for.
+
+    // Do not wait for the remaining tasks, because a client that does not read its response could block the exit.
     runtime.shutdown_background();
     result
 }
@@ -82,7 +87,10 @@ async fn serve(
     let shutdown = signals::shutdown().map_err(no_signals)?;
     let hangups = signals::hangups().map_err(no_signals)?;
     tokio::pin!(shutdown);
-    let (current, certificates) = (config.clone(), fingerprint(&config));
+
+    let current = config.clone();
+    let certificates = fingerprint(&config);
+
     logging.set_starting(true);
     let extending = tokio::spawn(extend_start());
     let server = tokio::select! {
@@ -96,10 +104,12 @@ async fn serve(
     extending.abort();
     logging.set_starting(false);
     let server = server?;
+
     let (tls, observed) = match &server {
         Service::Server(server) => (server.tls(), Observed::Server(server.condition())),
         Service::Proxy(proxy) => (proxy.tls.clone(), Observed::Proxy(proxy.route.clone())),
     };
+
     warn_of_expiry(&tls);
     let reload = Reload {
         current,
@@ -109,6 +119,7 @@ async fn serve(
         read,
     };
     let supervising = tokio::spawn(supervise(observed, hangups, reload));
+
     let stopping = async {
         let signal = shutdown.await;
         supervising.abort();
@@ -122,7 +133,7 @@ async fn serve(
     Ok(())
 }
 
-/// The service that the options select.
+/// The service that the daemon runs: a proxy if one is configured, and otherwise a server.
 enum Service {
     Server(Box<Server>),
     Proxy(Box<Proxy>),
@@ -138,7 +149,7 @@ impl Service {
     }
 }
 
-/// The changing state of a [`Service`].
+/// A subscription to the state of a [`Service`].
 enum Observed {
     Server(watch::Receiver<Condition>),
     Proxy(watch::Receiver<Route>),
@@ -159,7 +170,7 @@ impl Observed {
         }
     }
 
-    /// Waits until the status differs from `known` in more than its progress.
+    /// Waits until the role or the certificate expiry differs from `known`. Changes of index and term are ignored.
     async fn changed(&self, known: &Status, tls: &Tls) {
         loop {
             sleep(LEADER_INTERVAL).await;
@@ -177,7 +188,7 @@ fn warn_of_expiry(tls: &Tls) {
     }
 }
 
-/// Extend the start timeout until the task is aborted.
+/// Extends systemd's start timeout periodically, until the task is aborted.
 async fn extend_start() {
     loop {
         systemd::extend_start(START_EXTENSION);
@@ -185,7 +196,7 @@ async fn extend_start() {
     }
 }
 
-/// Report readiness, status and watchdog keep-alives to the service manager, and reload at SIGHUP, until the task
+/// Sends readiness, status and watchdog keep-alives to the service manager, and reloads on SIGHUP, until the task
 /// is aborted.
 async fn supervise(
     condition: Observed,
@@ -196,13 +207,16 @@ async fn supervise(
     if reload.current.ready == Ready::Quorum {
         wait_for_leader(&condition, &reload.tls).await;
     }
+
     let mut reported = condition.status(&reload.tls);
     let mut expiry_checked = Instant::now();
     let mut certificates = reload.certificates.clone();
     systemd::ready(&reported.to_string());
+
     let watchdog = systemd::watchdog();
-    // Three keep-alives in each period, so that one may be late.
+    // Send at least three keep-alives per watchdog period, so that a late one does not trip the watchdog.
     let interval = watchdog.map_or(STATUS_INTERVAL, |period| STATUS_INTERVAL.min(period / 3));
+
     loop {
         if let Some(period) = watchdog {
             match check_liveness(&condition, period / 3).await {
@@ -210,21 +224,28 @@ async fn supervise(
                 Err(stalled) => error!("watchdog: {stalled}"),
             }
         }
-        let known = std::mem::replace(&mut expired_cas, reload.tls.describe_expired_cas());
-        if expiry_checked.elapsed() >= EXPIRY_INTERVAL || !expired_cas.is_subset(&known) {
+
+        let previously_expired =
+            std::mem::replace(&mut expired_cas, reload.tls.describe_expired_cas());
+        let has_newly_expired_ca = !expired_cas.is_subset(&previously_expired);
+        if expiry_checked.elapsed() >= EXPIRY_INTERVAL || has_newly_expired_ca {
             warn_of_expiry(&reload.tls);
             expiry_checked = Instant::now();
         }
-        // etcd reads its certificates at each handshake, so their renewals come without a reload.
+
+        // Reload changed certificates without a SIGHUP, because etcd 3 rereads them at each handshake and users rely on it.
         if reload.current.is_etcd3 {
             let previous = std::mem::replace(&mut certificates, fingerprint(&reload.current));
             if previous != certificates {
                 reload.reload_files();
             }
         }
+
         let current = condition.status(&reload.tls);
         if current != reported {
-            if let Some(expired) = current.expired.filter(|_| reported.expired.is_none()) {
+            if reported.expired.is_none()
+                && let Some(expired) = current.expired
+            {
                 error!(
                     "a certificate of this host expired on {expired}: renew it, and restart etcd"
                 );
@@ -232,6 +253,7 @@ async fn supervise(
             systemd::status(&current.to_string());
             reported = current;
         }
+
         tokio::select! {
             true = hangups.next() => {
                 systemd::reloading();
@@ -244,7 +266,7 @@ async fn supervise(
     }
 }
 
-/// Wait until there is a leader, and report the status meanwhile.
+/// Waits until a leader is known, and reports the status to systemd meanwhile.
 async fn wait_for_leader(condition: &Observed, tls: &Tls) {
     let mut reported = String::new();
     loop {
@@ -252,11 +274,13 @@ async fn wait_for_leader(condition: &Observed, tls: &Tls) {
         if current.has_leader {
             return;
         }
+
         let text = format!("{current}, waiting for a leader");
         if text != reported {
             systemd::status(&text);
             reported = text;
         }
+
         systemd::extend_start(START_EXTENSION);
         sleep(LEADER_INTERVAL).await;
     }
@@ -265,16 +289,16 @@ async fn wait_for_leader(condition: &Observed, tls: &Tls) {
 /// A failed liveness check.
 #[derive(Debug, thiserror::Error)]
 enum Stalled {
-    /// The oldest write to disk has not been synced for this time.
+    /// The oldest pending write has waited this long to be synced to disk.
     #[error("a write to disk has not completed for {:.1} s", .0.as_secs_f32())]
     Disk(Duration),
-    /// The driver thread has not answered for this time.
+    /// The driver thread has not responded for this long.
     #[error("the driver thread has not responded for {:.1} s", .0.as_secs_f32())]
     Driver(Duration),
 }
 
-/// Check that the driver thread of a member and its disk respond within `limit`. A standby or proxy has neither: it is
-/// alive if this task runs.
+/// Checks that a member's driver thread and disk respond within `limit`. A standby or proxy has neither, and always
+/// passes.
 async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Stalled> {
     let Observed::Server(condition) = condition else {
         return Ok(());
@@ -283,11 +307,12 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
         Condition::Member(handle) => handle.clone(),
         Condition::Starting | Condition::Standby(_) => return Ok(()),
     };
+
     let start = Instant::now();
     match timeout(limit, handle.driver_health()).await {
         Ok(Ok(health)) if health.unsynced < limit => Ok(()),
         Ok(Ok(health)) => Err(Stalled::Disk(health.unsynced)),
-        // The member is stopping, which has timeouts of its own.
+        // Count a stopping member as alive, because the shutdown has its own timeouts.
         Ok(Err(_)) => Ok(()),
         Err(_) => Err(Stalled::Driver(start.elapsed())),
     }
@@ -296,11 +321,11 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
 /// The status of a server. It is displayed as one line.
 #[derive(PartialEq)]
 struct Status {
-    /// Its role, its leader and the number of members.
+    /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The rest of a member's line, which changes with every write.
+    /// The end of a member's status line: its index, its term and any divergence warning. It changes with every write.
     progress: String,
-    /// When its certificate expired.
+    /// When the server's certificate expired, if it has.
     expired: Option<Timestamp>,
     /// Whether a leader is known.
     has_leader: bool,
@@ -319,7 +344,7 @@ impl Status {
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // `etcdctl recover` reads the role from the first word.
+        // Write the role first, because `etcdctl recover` parses the first word.
         f.write_str(&self.role)?;
         if let Some(expired) = self.expired {
             write!(f, ", CERTIFICATE EXPIRED on {expired}")?;
@@ -339,7 +364,7 @@ fn describe(condition: &Condition) -> Status {
     }
 }
 
-/// Describes the role of a member, its leader, and its indexes.
+/// Describes a member's role, leader, index and term.
 fn describe_member(view: &AppliedState) -> Status {
     let status = &view.raft_status;
     let members = view.configuration.voters.len();
@@ -348,6 +373,7 @@ fn describe_member(view: &AppliedState) -> Status {
         .members()
         .find(|member| Some(member.id) == status.leader)
         .map(|member| member.name.as_str());
+
     let mut role = match (status.role, status.leader, leader) {
         (Role::Leader, _, _) => format!("{LEADER} of {members}"),
         (Role::Follower | Role::Candidate, Some(_), Some(leader)) => {
@@ -358,12 +384,15 @@ fn describe_member(view: &AppliedState) -> Status {
         }
         (Role::Follower | Role::Candidate, None, _) => format!("no leader among {members}"),
     };
+
     if let Some(advice) = describe_absent(&view.store) {
-        if status.leader.is_none() || view.metrics.quorum_lost_since().is_some() {
+        let lacks_quorum = status.leader.is_none() || view.metrics.quorum_lost_since().is_some();
+        if lacks_quorum {
             role.push_str(", NO CLIENT IS SERVED");
         }
         role = format!("{role}, {advice}");
     }
+
     let damage = if status.diverged {
         ", STORE DIFFERS FROM ANOTHER MEMBER"
     } else {
@@ -379,7 +408,8 @@ fn describe_member(view: &AppliedState) -> Status {
     }
 }
 
-/// Names the initial voters that have not joined. An etcd there has no leader, and lets the calls of its clients time out.
+/// Returns a warning that lists the initial voters that have not joined, if there are any. An etcd that still runs on
+/// such a host has no leader, so its clients time out.
 pub(super) fn describe_absent(store: &Store) -> Option<String> {
     let names = store.name_missing_voters().join(", ");
     (!names.is_empty()).then(|| {
@@ -390,7 +420,7 @@ pub(super) fn describe_absent(store: &Store) -> Option<String> {
 /// The current configuration, and how to reload it.
 struct Reload<Read> {
     current: MemberConfig,
-    /// The state of the certificate files at the start.
+    /// The fingerprint of the certificate files at startup.
     certificates: Fingerprint,
     logging: Logging,
     tls: Tls,
@@ -416,9 +446,10 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
         reloaded.is_ok()
     }
 
-    /// Reload the certificates and the configuration, as far as possible without a restart.
+    /// Reloads the certificates, and the options that can change without a restart.
     fn run(&self) {
-        let has_files = self.reload_files();
+        let are_files_reloaded = self.reload_files();
+
         match (self.read)() {
             Ok(Action::Run { config, notes }) => {
                 for note in notes {
@@ -426,9 +457,9 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
                 }
                 self.logging
                     .set_level(config.verbosity, config.etcd3.log_level);
-                self.report_changes(&config, has_files);
+                self.report_changes(&config, are_files_reloaded);
             }
-            // Only flags request these, and the flags have not changed.
+            // Ignore these actions: only command-line flags select them, and a reload cannot change the flags.
             Ok(
                 Action::Help | Action::Version | Action::Check { .. } | Action::PrintConfig { .. },
             ) => {}
@@ -438,10 +469,10 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
         }
     }
 
-    /// Log which options changed since the start, and whether they need a restart. The configuration counts as reloaded
-    /// only if the files that it names were, too.
-    fn report_changes(&self, config: &MemberConfig, has_files: bool) {
-        // Only the verbosity changes at run time.
+    /// Logs the options that have changed since startup and need a restart. Logs "configuration reloaded" only if the
+    /// certificate and secret files were reloaded too.
+    fn report_changes(&self, config: &MemberConfig, are_files_reloaded: bool) {
+        // Leave the verbosity out of the comparison, because it alone can change without a restart.
         let without_verbosity = |config: &MemberConfig| {
             let mut config = config.clone();
             for key in [
@@ -457,11 +488,14 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
                 .retain(|name, _| !matches!(*name, "log-level" | "debug"));
             config
         };
-        let (old, new) = (without_verbosity(&self.current), without_verbosity(config));
+
+        let old = without_verbosity(&self.current);
+        let new = without_verbosity(config);
         let mut changed = old.describe_changes(&new);
         changed.extend(systemd::list_changed_variables());
+
         let needs_restart = changed.join(", ");
-        match (changed.is_empty(), has_files) {
+        match (changed.is_empty(), are_files_reloaded) {
             (true, true) => info!("configuration reloaded"),
             (true, false) => {}
             (false, true) => {

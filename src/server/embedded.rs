@@ -1,4 +1,4 @@
-//! A member without ports: the only member of its cluster, inside another service that stores its data in it.
+//! A single-member cluster without ports, which another service embeds to store its data.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use crate::http::Endpoint;
 use crate::membership::PeerAccess;
 use crate::net::RuntimeThread;
 
-/// Its URLs in the tree; no client sees them.
+/// Placeholder client and peer URLs for the member's record in the store. No client sees them.
 const URLS: (&str, &str) = ("http://127.0.0.1:4001", "http://127.0.0.1:7001");
 
-/// A member without ports.
+/// An in-process member that listens on no ports.
 pub(crate) struct Embedded {
     member: Member,
     _thread: RuntimeThread,
 }
 
 impl Embedded {
-    /// Open its data directory, or found a cluster in it; returns once its data is applied.
+    /// Opens the data directory, or creates a new cluster in it. Returns once the stored data has been applied.
     ///
     /// # Errors
     ///
@@ -29,12 +29,14 @@ impl Embedded {
     pub(crate) async fn start(config: &MemberConfig) -> Result<Self, Failure> {
         let thread = RuntimeThread::start("peers")
             .map_err(|error| format!("cannot start a thread: {error}"))?;
-        // It has no peer port at which to listen for other members.
+
+        // Clear the peer port, so that the bootstrap does not listen for other members.
         let config = &mut config.clone();
         config.peer.advertised.port = 0;
         let urls = (URLS.0.to_owned(), URLS.1.to_owned());
         let access = PeerAccess::without_files()
             .map_err(|error| Failure::Other(format!("TLS between members: {error}")))?;
+
         let Started::Member(prepared) = bootstrap::start_host(config, urls, &access, None).await?
         else {
             return Err(Failure::Directory(format!(
@@ -42,6 +44,7 @@ impl Embedded {
                 config.data_dir.display()
             )));
         };
+
         let member = Member::start(
             config,
             &Arc::default(),
@@ -59,7 +62,7 @@ impl Embedded {
         Ok(embedded)
     }
 
-    /// The handle on its store.
+    /// Returns a handle for reading and writing the member's store.
     pub(crate) fn handle(&self) -> Handle {
         self.member.handle()
     }
@@ -69,7 +72,7 @@ impl Embedded {
         self.member.client_endpoint()
     }
 
-    /// Wait until it is ready; after that, until it fails.
+    /// Waits until the member is ready. A later call waits until the member fails.
     ///
     /// # Errors
     ///
@@ -82,16 +85,16 @@ impl Embedded {
         }
     }
 
-    /// Ask its watches to end.
+    /// Signals the member's watches to end.
     pub(crate) fn end_requests(&self) {
         self.member.end_requests();
     }
 
-    /// Stop it.
+    /// Stops the member and waits for it to finish.
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: it failed before.
+    /// [`Failure::Other`]: the member had already failed.
     pub(crate) async fn stop(self) -> Result<(), Failure> {
         self.member.stop().await
     }

@@ -1,4 +1,4 @@
-//! The forwarding at a standby, with the parts of a proxy.
+//! Forwards a standby's client requests to the members, using the proxy's components.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::http::proxy::{ProxyApi, ProxyRenewals};
 use crate::net::roles::can_be_client;
 use crate::net::tls::{Acceptor, Connector, Error, Trust};
 
-/// Makes a standby forward, until its connections are told to end.
+/// Starts forwarding requests from a standby. It continues until the standby's stop signal is set.
 pub(super) fn start(
     config: &MemberConfig,
     tls: &Tls,
@@ -22,7 +22,8 @@ pub(super) fn start(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
-        // It cannot tell who is enrolled, so the gate lets only the callers at its socket get this far.
+        // Use this host's own identity. That is safe because only callers on the Unix socket are forwarded: a standby
+        // cannot check which hosts are enrolled.
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)
@@ -33,6 +34,7 @@ pub(super) fn start(
             Err(error) => return warn!(reason = %error, "standby cannot forward v3 calls"),
         }
     };
+
     let tracker = Tracker::of_standby(config, standby.cluster(), leader, connector.clone());
     standby.proxy.get_or_init(|| {
         Arc::new(ProxyApi {
@@ -48,6 +50,7 @@ pub(super) fn start(
             upstream: tracker.upstream.clone(),
         })
     });
+
     let mut stop = standby.policy().stop.clone();
     tokio::spawn(async move {
         tokio::select! {
@@ -58,21 +61,21 @@ pub(super) fn start(
     });
 }
 
-/// Returns the connector for the client ports of the members. It shows a certificate only if this host requires one from all
-/// its own clients: otherwise the standby would let callers in whom the members refuse.
+/// Returns the connector for the members' client ports. It presents a certificate only if this host requires one from all
+/// of its own clients. Otherwise the standby would admit callers that the members refuse.
 fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     let read_ca = |files: &Option<TlsFiles>| files.as_ref()?.ca.clone();
     match (read_ca(&config.client_tls), read_ca(&config.peer_tls)) {
         (Some(ca), _) => {
-            let mut own = [&config.client_tls, &config.peer_tls].into_iter().flatten();
-            let identity =
-                own.find(|files| can_be_client(files) && config.etcd3.plain_clients.is_empty());
+            let mut candidates = [&config.client_tls, &config.peer_tls].into_iter().flatten();
+            let identity = candidates
+                .find(|files| can_be_client(files) && config.etcd3.plain_clients.is_empty());
             Connector::open(Trust::Only(ca), identity.cloned())
         }
         (None, peer_ca) => {
-            // The members may have the same certificate, or one from a CA in its chain.
-            let own = config.client_tls.iter().map(|files| files.cert.clone());
-            let files: Vec<_> = own.chain(peer_ca).collect();
+            // Trust this host's certificate file too, because the members may share the certificate or a CA in its chain.
+            let own_certificate = config.client_tls.iter().map(|files| files.cert.clone());
+            let files: Vec<_> = own_certificate.chain(peer_ca).collect();
             if files.is_empty() {
                 return Ok(Connector::default());
             }
@@ -81,7 +84,7 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     }
 }
 
-/// Reads the files of the connector again whenever a port has done so. Returns none if there are no more reloads.
+/// Reloads the connector's certificates whenever `reloads` changes. Returns `None` if that channel is absent or closes.
 async fn follow_reloads(connector: Connector, reloads: Option<watch::Receiver<u64>>) -> Option<()> {
     let mut reloads = reloads?;
     loop {

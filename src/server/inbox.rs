@@ -1,4 +1,4 @@
-//! The path from the links of a member to its driver.
+//! Delivers messages and events from a member's peer links to its driver.
 
 use std::sync::Arc;
 use std::thread;
@@ -12,29 +12,30 @@ use crate::store::{HistoryLimits, Store};
 use crate::transport::{Inbox, Report};
 use crate::wal::{RealDisk, StorageError};
 
-/// Turn what peers send into inputs of the driver. A snapshot, which is on disk by now, is first read, on another
-/// thread.
+/// Returns a callback that converts reports from peer links into driver inputs. A received snapshot is already on disk,
+/// and is first loaded on a separate thread.
 pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
-    Arc::new(move |news| {
-        let input = match news {
+    Arc::new(move |report| {
+        let input = match report {
             Report::Received(received) => {
-                let (message, room) = received.into_parts();
+                let (message, reservation) = received.into_parts();
                 if is_snapshot(&message) {
-                    let (inputs, disk) = (inputs.clone(), disk.clone());
+                    let inputs = inputs.clone();
+                    let disk = disk.clone();
                     thread::spawn(move || match read_snapshot(&disk, &message, limits) {
                         Ok(store) => {
                             let _ = inputs.send(DriverInput::Snapshot(message, Box::new(store)));
-                            drop(room);
+                            drop(reservation);
                         }
                         Err(SnapshotError::Storage(error)) if !error.is_missing() => {
                             let _ = inputs.send(DriverInput::DiskFailed(error));
                         }
-                        // The file is missing if a newer snapshot was received meanwhile.
+                        // Do not treat a missing file as a disk failure, because a newer snapshot may have replaced it.
                         Err(error) => error!(from = %message.from, %error, "snapshot not usable"),
                     });
                     return;
                 }
-                DriverInput::Message(message, Some(room))
+                DriverInput::Message(message, Some(reservation))
             }
             Report::Unreachable(member) => DriverInput::Unreachable(member),
             Report::AddressChanged { from, peer_url } => {
@@ -49,7 +50,8 @@ pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) 
                 index: _,
             } => DriverInput::SnapshotSent(to, delivered),
         };
-        // A driver that has ended takes no inputs.
+
+        // Ignore a send error, which only means that the driver has already stopped.
         let _ = inputs.send(input);
     })
 }
@@ -61,10 +63,9 @@ fn is_snapshot(message: &Message) -> bool {
 /// An unusable snapshot from the leader.
 #[derive(Debug, thiserror::Error)]
 enum SnapshotError {
-    /// The message does not describe a snapshot.
     #[error("the message does not describe a snapshot")]
     NoSnapshot,
-    /// Its file cannot be read or decoded.
+    /// The snapshot file cannot be read or decoded.
     #[error("{0}")]
     Storage(StorageError),
 }

@@ -1,4 +1,4 @@
-//! The start with managed TLS: a member's certificates and the first rules of its cluster, and a worker's token.
+//! Startup with managed TLS: a member's certificates, the cluster's initial access rules, and a worker's join token.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,10 +27,10 @@ use crate::wal::{ENROLMENT_FILE, EntryKind};
 use crate::yaml::read::read;
 use crate::yaml::report::Report;
 
-/// The time between two attempts to secure the cluster.
+/// The interval between attempts to enable access control.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The managed TLS of a member or a standby.
+/// The certificates and initial roles of a member or standby that uses managed TLS.
 #[derive(Clone)]
 pub(super) struct ManagedTls {
     pub(super) tls: Arc<MemberTls>,
@@ -38,11 +38,12 @@ pub(super) struct ManagedTls {
 }
 
 impl ManagedTls {
-    /// Derives the certificates and reads the roles; none without `-tls managed`, and for a worker.
+    /// Derives the certificates and reads the roles file. Returns `None` on a worker, or without `-tls managed`.
     pub(super) fn open(config: &MemberConfig, secrets: &Secrets) -> Result<Option<Self>, Failure> {
         if !config.managed.is_on || config.proxy.is_some() {
             return Ok(None);
         }
+
         let failed = |why: &str| Failure::Options(format!("-tls managed: {why}"));
         let secrets = secrets.current();
         if secrets.is_empty() {
@@ -50,8 +51,9 @@ impl ManagedTls {
                 "there is no secret: put one from etcdctl secret new into -peer-secret-file, or the credential etcd.peer-secret",
             ));
         }
+
         let ports = [&config.client, &config.peer].into_iter().chain(&config.v3);
-        let further = config
+        let extra_addresses = config
             .etcd3
             .client_urls
             .iter()
@@ -59,9 +61,10 @@ impl ManagedTls {
         let hosts = ports
             .map(|port| port.advertised.host.clone())
             .chain(["localhost", "127.0.0.1", "::1"].map(String::from))
-            .chain(further.map(|address| address.host))
+            .chain(extra_addresses.map(|address| address.host))
             .chain(hostname())
             .chain(config.allowed_hosts.iter().cloned());
+
         let roles = config.managed.roles_file.as_deref().map(read_roles);
         Ok(Some(Self {
             tls: MemberTls::open(secrets, hosts).map_err(|error| failed(&error.to_string()))?,
@@ -69,8 +72,8 @@ impl ManagedTls {
         }))
     }
 
-    /// Waits until this member has applied the first rules, and proposes them if the cluster has none or has disabled access
-    /// control. It is safe to cancel.
+    /// Waits until this member has applied the initial access rules. Proposes them if the cluster has no rules or has
+    /// disabled access control. This method is cancel-safe.
     pub(super) async fn secure(&self, service: &Service) -> Result<(), Failure> {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() {
@@ -91,6 +94,7 @@ impl ManagedTls {
                     Err(_) => {}
                 }
             }
+
             if !is_secured() {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -98,7 +102,7 @@ impl ManagedTls {
         Ok(())
     }
 
-    /// Checks the roles of the file that the cluster is about to get, and counts them.
+    /// Validates the roles that the cluster is about to import from the roles file, and returns their number.
     fn check_missing_roles(&self, store: &Store) -> Result<usize, Failure> {
         let mut count = 0;
         for (name, paths) in &*self.roles {
@@ -111,26 +115,33 @@ impl ManagedTls {
         Ok(count)
     }
 
-    /// Warns of each role that does not give what its text says, once this member has the current rules.
+    /// Waits until this member is up to date. Then warns about roles in `-roles-file` that differ from the cluster's, and
+    /// about roles in which `${host}` is not expanded.
     pub(super) async fn warn_of_roles(self, service: Arc<Service>) {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() || service.barrier().await.is_err() {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
+
         let store = service.applied().store.clone();
-        let (roles, grants) = (&store.access().roles, store.grants());
+        let roles = &store.access().roles;
+        let grants = store.grants();
+
         for (role, paths) in &*self.roles {
             let expected = Grants::default().follow_paths(role, paths, &Permissions::default());
             let ranges = grants
                 .of_role(role)
-                .map(|(range, has)| (range.clone(), Some(has)));
+                .map(|(range, permission)| (range.clone(), Some(permission)));
             let why = match roles.get(role) {
-                Some(own) if own == paths && (role == GUEST || ranges.eq(expected)) => continue,
+                Some(stored) if stored == paths && (role == GUEST || ranges.eq(expected)) => {
+                    continue;
+                }
                 Some(_) => "the cluster has it with other rights, which stay; see etcdctl role get",
                 None => "the cluster takes the file only once; create it with etcdctl role add",
             };
             warn!(role, "role of -roles-file skipped: {why}");
         }
+
         for (role, paths) in roles {
             let ranges = grants
                 .of_role(role)
@@ -149,7 +160,8 @@ pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
         || entries.any(|entry| entry.kind == EntryKind::Command && is_host_change(&entry.data))
 }
 
-/// Checks the options of a member whose cluster uses managed TLS. A lost drop-in must not open its ports.
+/// Requires an explicit `-tls` mode on a member whose cluster uses managed TLS, so that losing a systemd drop-in does not
+/// leave its ports unprotected.
 pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     if config.managed.is_on || config.managed.is_declined {
         return Ok(());
@@ -171,14 +183,19 @@ fn read_roles(path: &Path) -> Result<BTreeMap<String, Permissions>, Failure> {
     let name = path.display().to_string();
     let text = user_file::read(path, user_file::SIZE_MAX);
     let text = text.map_err(|error| failed(&format!("cannot read {name}: {error}")))?;
+
     let mut report = Report::default();
     let roles = read(&text, &mut report).map(|node| roles::read(&node, &mut report));
-    roles.filter(|_| report.is_clean()).ok_or_else(|| {
-        let findings = report.to_text(&name);
-        failed(&format!(
-            "the cluster takes its roles only once, so no part may be wrong or ignored: {findings}"
-        ))
-    })
+    if let Some(roles) = roles
+        && report.is_clean()
+    {
+        return Ok(roles);
+    }
+
+    let findings = report.to_text(&name);
+    Err(failed(&format!(
+        "the cluster takes its roles only once, so no part may be wrong or ignored: {findings}"
+    )))
 }
 
 /// Reads the token of `-join-token-file`. An enrolled worker only gets a warning if that fails, since provisioning tools wipe
@@ -202,9 +219,11 @@ fn read_token_file(config: &MemberConfig) -> Result<Option<JoinToken>, Failure> 
     let Some(path) = &config.managed.token_file else {
         return Ok(None);
     };
+
     let failed = |why: String| Failure::Options(format!("-join-token-file: {why}"));
     let text = read_private(path).map_err(|error| failed(error.to_string()))?;
-    // An editor may have wrapped the line.
+
+    // Join all words, because an editor may have wrapped the token across lines.
     let words = text
         .lines()
         .map(user_file::strip_comment)

@@ -1,4 +1,4 @@
-//! The port of `-metrics-addr` or `listen-metrics-urls`, and what a server measures.
+//! The monitoring port (`-metrics-addr` or `listen-metrics-urls`) and the server-level metrics.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::host::{Failure, memory_limit};
 use crate::http::{Endpoint, Protocols, ServerMetrics};
 use crate::limits;
 
-/// Open the port, if the option is set.
+/// Opens the monitoring port, if one is configured.
 ///
 /// # Errors
 ///
@@ -26,7 +26,9 @@ pub(super) async fn open_port(
     let Some(listen) = &config.metrics else {
         return Ok(None);
     };
-    let (here, budget) = (Handle::current(), limits::monitoring_port());
+
+    let runtime = Handle::current();
+    let budget = limits::monitoring_port();
     let protocols = Protocols {
         tls: tls.client.clone(),
         ..Protocols::default()
@@ -34,19 +36,21 @@ pub(super) async fn open_port(
     let plain: Vec<Address> = listen
         .addresses()
         .iter()
-        .filter(|one| !one.tls)
+        .filter(|address| !address.tls)
         .cloned()
         .collect();
-    let port = Port::reserve(None, listen, "-metrics-addr", here, protocols, budget).await?;
+
+    let port = Port::reserve(None, listen, "-metrics-addr", runtime, protocols, budget).await?;
     let mut port = port.without_tls_at(listen, &plain);
     port.show(endpoint)?;
+
     for address in listen.addresses() {
         info!("metrics at {}/metrics", address.url());
     }
     Ok(Some(port))
 }
 
-/// Serve `endpoint` at the port, if there is one.
+/// Serves `endpoint` on the monitoring port, if there is one.
 ///
 /// # Errors
 ///
@@ -63,6 +67,7 @@ pub(super) fn warn_if_quota_exceeds_memory(config: &MemberConfig) {
     let Some((quota_bytes, memory_bytes)) = config.quota_bytes.zip(memory_limit::read()) else {
         return;
     };
+
     let largest = memory_limit::largest_quota(memory_bytes);
     if quota_bytes > largest {
         warn!(
@@ -74,7 +79,7 @@ pub(super) fn warn_if_quota_exceeds_memory(config: &MemberConfig) {
     }
 }
 
-/// What a server with these ports measures besides its member.
+/// Creates the server-level metrics, such as the resource budgets of `ports` and the certificate expiry.
 pub(super) fn measure(
     config: &MemberConfig,
     tls: &Tls,

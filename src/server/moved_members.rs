@@ -1,6 +1,7 @@
-//! Finds members that moved while no leader could record it. If all members get new addresses at once, each knows only
-//! the old ones of the others. While there is no leader, a member looks for them at the addresses in its options, and at
-//! those that are registered with its discovery token.
+//! Finds members whose address changed while there was no leader to record it.
+//!
+//! If all members change addresses at once, each knows only the others' old addresses. A member without a leader therefore
+//! probes the addresses in its options, and the addresses registered with its discovery token.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::host::Failure;
 use crate::net::staggered_race;
 use crate::transport::{Inbox, Local, Purpose, Report, dial};
 
-/// The time between two searches. Elections usually need less, so that a search is rare.
+/// The interval between searches. Elections usually finish sooner, so searches are rare.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The sources of other members' addresses.
@@ -28,7 +29,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// The search of the member `local`, called `spec`.
+    /// Creates a search on behalf of this member, which `local` and `spec` identify.
     ///
     /// # Errors
     ///
@@ -46,7 +47,7 @@ impl Search {
         })
     }
 
-    /// Start a task that looks for members whenever there is no leader, and reports where they are.
+    /// Starts a task that searches for members whenever there is no leader, and reports their addresses to `inbox`.
     pub(super) fn start(self, handle: &Handle, inbox: &Inbox) -> JoinSet<()> {
         let mut searching = JoinSet::new();
         searching.spawn(self.run(handle.clone(), inbox.clone()));
@@ -57,6 +58,7 @@ impl Search {
         if self.peers.is_empty() && self.tokens.is_none() {
             return;
         }
+
         loop {
             sleep(SEARCH_INTERVAL).await;
             let members: Vec<Member> = {
@@ -66,18 +68,21 @@ impl Search {
                 }
                 applied.store.members().cloned().collect()
             };
+
             let addresses = self.list_addresses().await;
-            let asked = staggered_race(&addresses, |address| {
-                let (local, members, inbox) = (self.local.clone(), members.clone(), inbox.clone());
+            let probes = staggered_race(&addresses, |address| {
+                let local = self.local.clone();
+                let members = members.clone();
+                let inbox = inbox.clone();
                 async move {
                     if let Some(report) = identify(&local, &address, &members).await {
                         inbox(report);
                     }
-                    // All are asked.
+                    // Always return an error, so that the race goes on to probe every address.
                     Err::<(), ()>(())
                 }
             });
-            let _ = asked.await;
+            let _ = probes.await;
         }
     }
 
@@ -94,17 +99,22 @@ impl Search {
     }
 }
 
-/// Ask who answers at `address`; reports it if it is one of `members`.
+/// Dials `address`, and returns an address change report if the host there is one of `members`.
 async fn identify(local: &Local, address: &Address, members: &[Member]) -> Option<Report> {
     let link = dial(local, None, address, Purpose::AddressCheck)
         .await
         .ok()?;
+
     let found = link.listener;
-    let mut members = members.iter();
-    members
-        .any(|member| (member.id, member.key) == (found.id, found.key))
-        .then_some(Report::AddressChanged {
-            from: found.id,
-            peer_url: found.peer_url,
-        })
+    let is_member = members
+        .iter()
+        .any(|member| member.id == found.id && member.key == found.key);
+    if !is_member {
+        return None;
+    }
+
+    Some(Report::AddressChanged {
+        from: found.id,
+        peer_url: found.peer_url,
+    })
 }

@@ -26,12 +26,12 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two warnings about the same host.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The timeout for a starting caller to respond as a member.
+/// How long to wait for a peer that dialled during its startup to respond as a member.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
 
-/// The checks of one member.
+/// A member's background checks for peers that belong to a different cluster.
 pub(super) struct OtherClusters {
     config: MemberConfig,
     access: PeerAccess,
@@ -72,6 +72,7 @@ impl OtherClusters {
             join_all(addresses.iter().map(|address| self.watch_address(address))).await;
             std::future::pending().await
         };
+
         tokio::select! {
             failure = dialling => failure,
             Some(failure) = self.watch_callers() => failure,
@@ -79,23 +80,25 @@ impl OtherClusters {
         }
     }
 
-    /// Ends a cluster of a static list that nobody has joined, if another listed host has founded one at the same time. The
-    /// one with more members stays, or else the one with the lower address.
+    /// Returns a failure if this new, unused cluster must yield to one that another configured peer founded at the same time.
+    /// The cluster with more members wins, and the lower address breaks a tie.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
-        let own = peer_address(&self.spec.peer_url).ok()?.to_string();
+        let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
         let is_unused = || {
             let store = &self.handle.applied().store;
             store.is_forming() && store.members().count() == 1 && !store.is_used()
         };
+
         while self.founding == Some(Founding::Alone) && is_unused() {
             sleep(RECHECK_INTERVAL).await;
             let states = join_all(others.iter().map(|address| probe(&self.local, address))).await;
             for (address, state) in others.iter().zip(&states) {
+                let has_lower_address = || address.to_string() < own_address;
+                let has_more_members = || states.iter().filter(|other| *other == state).count() > 1;
                 if let PeerState::Member(cluster) = state
                     && Some(*cluster) != self.local.cluster
-                    && (address.to_string() < own
-                        || states.iter().filter(|other| *other == state).count() > 1)
+                    && (has_lower_address() || has_more_members())
                     && is_unused()
                 {
                     return Some(Failure::Other(format!(
@@ -107,7 +110,8 @@ impl OtherClusters {
         None
     }
 
-    /// Lists the token's other hosts for a member that was restored or recovered: they may have been restored too.
+    /// Lists the other hosts registered with the discovery token, but only if this member was restored or recovered. Those
+    /// hosts may have been restored too, as separate clusters.
     async fn list_registered(&self) -> Vec<Address> {
         if self.founding == Some(Founding::Forced)
             && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
@@ -118,13 +122,13 @@ impl OtherClusters {
         Vec::new()
     }
 
-    /// Dials a configured address while no member has it. The call keeps a reinstalled host there from founding a
-    /// cluster, also after `removeDelay` has removed its old member.
+    /// Dials a configured peer address repeatedly while it belongs to no member. This keeps a reinstalled host at that address
+    /// from founding its own cluster, even after `removeDelay` has removed its old membership.
     async fn watch_address(&self, address: &Address) {
         let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
         let mut members = self.known.members();
         while members
-            .wait_for(|all| !all.iter().any(is_there))
+            .wait_for(|members| !members.iter().any(is_there))
             .await
             .is_ok()
         {
@@ -132,7 +136,7 @@ impl OtherClusters {
         }
     }
 
-    /// Dials once, warns of another cluster, and returns the time until the next attempt.
+    /// Dials `address` once, and warns if it belongs to another cluster. Returns the delay before the next attempt.
     async fn check_address(&self, address: &Address) -> Duration {
         match dial(&self.local, None, address, Purpose::AddressCheck).await {
             Err(DialError::Failed(Unreachable(_)) | DialError::Later(_)) => {
@@ -141,18 +145,21 @@ impl OtherClusters {
             Err(DialError::Refused(_)) => {}
             Ok(_) | Err(_) => return RECHECK_INTERVAL,
         }
+
         if let PeerState::Member(theirs) = probe(&self.local, address).await
-            && let Some(own) = self.local.cluster.filter(|own| *own != theirs)
+            && let Some(ours) = self.local.cluster
+            && ours != theirs
         {
             warn!(
-                "two clusters: this member belongs to {own}, but its peer {address} belongs to {theirs}; keep one, and \
+                "two clusters: this member belongs to {ours}, but its peer {address} belongs to {theirs}; keep one, and \
                  run etcdctl recover --join on the hosts of the other"
             );
         }
         WARNING_INTERVAL
     }
 
-    /// Handles calls from another cluster to a member that is alone, as after a reinstall while all others were down.
+    /// Watches for connections from another cluster while this member is alone, as after a reinstall during which all other
+    /// members were down. Returns a failure if this member should stop and join that cluster.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {
@@ -162,17 +169,19 @@ impl OtherClusters {
             if !is_alone || Some(caller.cluster) == self.local.cluster {
                 continue;
             }
+
             let address = &caller.address;
             if self.may_yield()
                 && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
                 && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
-                // A client may have written meanwhile.
+                // Check again, because a client may have written in the meantime.
                 && self.may_yield()
             {
                 return Some(Failure::Other(format!(
                     "{caller} expects a member at this address: stopping this empty cluster; the next start joins the other"
                 )));
             }
+
             warn!(
                 "two clusters: {caller} expects a member at this address; to give up the data of this host and join it, \
                  run etcdctl recover --join {address}"
@@ -181,9 +190,12 @@ impl OtherClusters {
         }
     }
 
-    /// Returns whether a peer reaches this state in time. A starting member may dial before it responds as one.
+    /// Returns whether the peer reaches `state` within `START_TIMEOUT`. A starting peer may dial out before it reports
+    /// itself as a member.
     async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
-        let (mut backoff, deadline) = (PROBE_BACKOFF, Instant::now() + START_TIMEOUT);
+        let mut backoff = PROBE_BACKOFF;
+        let deadline = Instant::now() + START_TIMEOUT;
+
         while probe(&self.local, address).await != state {
             if Instant::now() >= deadline {
                 return false;
@@ -193,9 +205,10 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether the next start would set this cluster aside for the caller's.
+    /// Returns whether the next start would abandon this cluster and join another cluster that dials this host.
     fn may_yield(&self) -> bool {
-        let (config, store) = (&self.config, &self.handle.applied().store);
+        let config = &self.config;
+        let store = &self.handle.applied().store;
         let is_unused = store.members().count() == 1 && !store.is_used();
         is_unused
             && self.founding == Some(Founding::Alone)

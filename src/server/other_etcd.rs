@@ -1,5 +1,5 @@
-//! Keeps `etcd.service` from starting empty in place of another etcd. The unit lists that etcd's data directories
-//! before each start, since its sandbox and its user may hide them from this process.
+//! Keeps `etcd.service` from starting with an empty store on a host that has another etcd's data. The unit lists such data
+//! directories before each start, because its sandbox and its user may hide them from this process.
 
 use std::path::Path;
 
@@ -8,25 +8,27 @@ use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
 
-/// The variable that names the file with the list.
+/// The environment variable with the path of the file that lists other etcd data directories.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The variable in which the package names the data directory of an etcd that ran after an earlier oxetcd.
+/// The environment variable that the package sets to etcd's data directory if etcd ran more recently than oxetcd.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
-/// Checks that a start with this data directory does not take the place of another etcd without its keys.
+/// Checks that starting with `directory` does not replace another etcd while leaving its data behind.
 ///
 /// # Errors
 ///
-/// [`Failure::Directory`]: it would.
+/// [`Failure::Directory`]: another etcd has data that would not be imported.
 pub(super) fn check(directory: &Path) -> Result<(), Failure> {
     let newer = std::env::var(NEWER).ok();
     let is_newer = newer.is_some();
     let default = Path::new(DATA_DIRECTORY);
     let is_default = directory == default || is_newer && directory == default.join(OWN_FOLDER);
+
     let list = std::env::var_os(LIST);
     let found =
         list.and_then(|list| find_replaced(directory, is_default, is_newer, Path::new(&list)));
+
     match found.map(|other| newer.unwrap_or(other)) {
         Some(other) if is_newer => Err(Failure::Directory(format!(
             "{other} holds data of etcd that is newer than that of oxetcd in {own}. Nothing was changed. To take etcd's over, \

@@ -1,4 +1,5 @@
-//! The two ports: bound first, opened once there is something to serve, and kept open when that changes.
+//! A server's listening ports. Each is bound early, starts listening once there is an endpoint to serve, and stays open
+//! when the endpoint changes.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,20 +21,20 @@ use crate::limits::Budget;
 /// The length of a port's accept queue.
 const BACKLOG: u32 = 1024;
 
-/// One port.
+/// A set of listening sockets that serve the same endpoint.
 pub(crate) struct Port {
     flag: &'static str,
     runtime: Handle,
     protocols: Protocols,
-    /// Serves the same through a unix socket, once the port is open.
+    /// A Unix socket that also serves the port's endpoint, once the port is open.
     socket: Option<std::os::unix::net::UnixListener>,
-    /// The further sockets of `-v3-addr`, until the port is open.
+    /// The extra sockets bound for `-v3-addr`, held here until the port opens.
     v3_sockets: Vec<TcpSocket>,
-    /// The addresses of the listeners whose `/version` is that of the v3 API.
+    /// The addresses of the listeners that answer `/version` in the v3 format.
     v3_listeners: Vec<SocketAddr>,
     /// The addresses of the listeners without TLS.
     plain_listeners: Vec<SocketAddr>,
-    /// The options that all TCP listeners have.
+    /// The options shared by all TCP listeners.
     pub(super) options: ListenerOptions,
     budget: Arc<Budget>,
     state: State,
@@ -46,14 +47,14 @@ enum State {
     Inherited(std::net::TcpListener),
     /// Serves the current endpoint.
     Open(watch::Sender<Endpoint>, JoinHandle<()>),
-    /// It could not be opened.
+    /// Opening the port failed.
     Failed,
 }
 
 /// A failure to bind or open a port.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PortError {
-    /// It cannot be bound.
+    /// A socket cannot be bound to its address.
     #[error("cannot listen on {listen}: {}", explain_bind(.error, .flag))]
     Bind {
         listen: Listen,
@@ -67,10 +68,10 @@ pub(crate) enum PortError {
         flag: &'static str,
         error: io::Error,
     },
-    /// It is bound and cannot be opened.
+    /// A bound socket cannot start listening.
     #[error("cannot listen on {at}: {error}")]
     Open {
-        /// The address, or the option.
+        /// The socket's address, or the option's name if the address is unknown.
         at: String,
         error: io::Error,
     },
@@ -80,7 +81,7 @@ pub(crate) enum PortError {
         flag: &'static str,
         error: io::Error,
     },
-    /// The port that the system chose is unknown.
+    /// The port number that the kernel assigned cannot be read.
     #[error("cannot read the port of a socket: {0}")]
     UnknownPort(io::Error),
 }
@@ -89,8 +90,9 @@ fn explain_bind(error: &io::Error, flag: &str) -> String {
     if error.kind() != io::ErrorKind::AddrNotAvailable {
         return format!("{error} (is another etcd running? choose another address with {flag})");
     }
+
     let bind_flag = match flag.strip_suffix("-addr") {
-        // It has no address to advertise.
+        // Suggest the same flag, because these options have no separate bind address.
         None | Some("-metrics") => flag.to_owned(),
         Some("-v3") => "-bind-addr".to_owned(),
         Some(prefix) => format!("{prefix}-bind-addr"),
@@ -108,9 +110,10 @@ impl From<PortError> for Failure {
 }
 
 impl Port {
-    /// Bind a port without opening it, so that no other process gets it and no client can connect yet; or take the
-    /// `inherited` one. `flag` is the option that chooses it. It will be served on `runtime`, speak `protocols`, and its
-    /// clients will use at most `budget`.
+    /// Binds a port without listening, so that no other process can take it and no client can connect yet. Uses the
+    /// `inherited` listener instead, if there is one.
+    ///
+    /// `flag` names the port's option in messages, and `budget` limits the resources that its clients may use.
     ///
     /// # Errors
     ///
@@ -130,6 +133,7 @@ impl Port {
             }
             None => State::Reserved(bind(listen, flag).await?),
         };
+
         Ok(Self {
             flag,
             runtime,
@@ -144,7 +148,7 @@ impl Port {
         })
     }
 
-    /// Turns TLS off at those of its `listen` addresses that are among `plain`.
+    /// Disables TLS on each address of `listen` that is also in `plain`.
     pub(super) fn without_tls_at(mut self, listen: &Listen, plain: &[Address]) -> Self {
         if let State::Reserved(sockets) = &self.state {
             let pairs = listen.addresses().iter().zip(sockets);
@@ -163,23 +167,30 @@ impl Port {
             hides_v2: !etcd3.has_v2,
             hides_gateway: !etcd3.has_gateway,
             ignores_common_names: !etcd3.has_certificate_users,
-            // The handshake of managed TLS does not verify who has signed a certificate.
+            // Exclude managed TLS, because its handshake does not verify who signed a client certificate.
             certifies_administrators: config.is_etcd3 && !config.managed.is_on,
             hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
             ..ListenerOptions::default()
         };
+
         self.without_tls_at(&config.client.listen, &etcd3.plain_clients)
     }
 
     /// Returns the options of the listener at this address.
     fn options_at(&self, address: io::Result<SocketAddr>) -> ListenerOptions {
-        let is_among =
-            |listeners: &[SocketAddr]| address.as_ref().is_ok_and(|own| listeners.contains(own));
+        let is_among = |listeners: &[SocketAddr]| {
+            address
+                .as_ref()
+                .is_ok_and(|address| listeners.contains(address))
+        };
+
         let mut options = self.options.clone();
         options.has_v3_version |= is_among(&self.v3_listeners);
         options.is_plain = self.protocols.tls.is_none() || is_among(&self.plain_listeners);
-        // With TLS, the certificate has the names.
-        options.hosts = options.hosts.filter(|_| options.is_plain);
+        if !options.is_plain {
+            // Skip the host allowlist, because with TLS the certificate already restricts the host names.
+            options.hosts = None;
+        }
         options
     }
 
@@ -191,34 +202,39 @@ impl Port {
     /// As for [`Port::reserve`].
     async fn add_v3(&mut self, address: &PortAddress) -> Result<String, PortError> {
         const FLAG: &str = "-v3-addr";
-        let own: Vec<SocketAddr> = match &self.state {
+        let existing: Vec<SocketAddr> = match &self.state {
             State::Reserved(sockets) => sockets.iter().flat_map(TcpSocket::local_addr).collect(),
             State::Inherited(listener) => listener.local_addr().into_iter().collect(),
             State::Open(..) | State::Failed => Vec::new(),
         };
-        let (mut shared, mut missing) = (Vec::new(), Vec::new());
+
+        let mut shared = Vec::new();
+        let mut missing = Vec::new();
         let wanted = match &address.listen {
             Listen::At(addresses) => addresses.as_slice(),
             Listen::Everywhere { port } => {
-                shared.extend(own.iter().filter(|own| own.port() == *port));
+                shared.extend(existing.iter().filter(|bound| bound.port() == *port));
                 &[]
             }
         };
-        for one in wanted {
-            let resolved = lookup_host((one.host.as_str(), one.port)).await;
+
+        for v3_address in wanted {
+            let resolved = lookup_host((v3_address.host.as_str(), v3_address.port)).await;
             let resolved: Vec<_> = resolved.into_iter().flatten().collect();
-            let serves = |own: &&SocketAddr| resolved.iter().any(|new| overlaps(**own, *new));
+            let serves = |bound: &&SocketAddr| resolved.iter().any(|new| overlaps(**bound, *new));
             let before = shared.len();
-            shared.extend(own.iter().filter(serves));
+            shared.extend(existing.iter().filter(serves));
             if shared.len() == before {
-                missing.push(one.clone());
+                missing.push(v3_address.clone());
             }
         }
+
         self.v3_sockets = if shared.is_empty() {
             bind(&address.listen, FLAG).await?
         } else {
             bind(&Listen::At(missing), FLAG).await?
         };
+
         let bound = self.v3_sockets.iter().flat_map(TcpSocket::local_addr);
         self.v3_listeners = bound.chain(shared).collect();
         let first = self.v3_listeners.first().copied();
@@ -229,7 +245,7 @@ impl Port {
     ///
     /// # Errors
     ///
-    /// As for [`Port::reserve`], unless the address is only the default of the installation.
+    /// As for [`Port::reserve`]. If the address is the installation's default, a failure is only logged.
     pub(super) async fn reserve_v3(
         &mut self,
         config: &MemberConfig,
@@ -237,6 +253,7 @@ impl Port {
         let Some(address) = &config.v3 else {
             return Ok(None);
         };
+
         match self.add_v3(address).await {
             Ok(url) => {
                 info!("v3 clients at {url} ({})", address.listen);
@@ -250,17 +267,17 @@ impl Port {
         }
     }
 
-    /// Returns the resource budget of its clients.
+    /// Returns the resource budget that the port's clients share.
     pub(super) fn budget(&self) -> Arc<Budget> {
         self.budget.clone()
     }
 
-    /// Serve the same endpoint at a unix socket.
+    /// Adds a Unix socket that serves the same endpoint as the TCP listeners.
     pub(crate) fn with_socket(self, socket: Option<std::os::unix::net::UnixListener>) -> Self {
         Self { socket, ..self }
     }
 
-    /// The advertised URL, with the port that the system chose where it was left to it.
+    /// Returns the advertised URL. Port 0 is replaced by the port that the kernel assigned.
     ///
     /// # Errors
     ///
@@ -275,17 +292,18 @@ impl Port {
         }
     }
 
-    /// Serve `endpoint` from the next request on; the first call opens the port.
+    /// Serves `endpoint` for all subsequent requests. The first call opens the port.
     ///
     /// # Errors
     ///
     /// [`PortError::Open`] or [`PortError::Inherited`].
     pub(crate) fn show(&mut self, endpoint: Endpoint) -> Result<(), PortError> {
-        if let State::Open(shown, _) = &self.state {
-            shown.send_replace(endpoint);
+        if let State::Open(endpoint_sender, _) = &self.state {
+            endpoint_sender.send_replace(endpoint);
             return Ok(());
         }
-        let _on_its_runtime = self.runtime.enter();
+
+        let _runtime_guard = self.runtime.enter();
         let mut listeners = match std::mem::replace(&mut self.state, State::Failed) {
             State::Reserved(sockets) => {
                 let opened = sockets.into_iter().map(|socket| open(socket, self.flag));
@@ -301,13 +319,16 @@ impl Port {
         for socket in self.v3_sockets.drain(..) {
             listeners.push(open(socket, "-v3-addr")?);
         }
-        let (shown, endpoints) = watch::channel(endpoint);
+
+        let (endpoint_sender, endpoints) = watch::channel(endpoint);
         let socket = self.socket.take().map(UnixListener::from_std).transpose();
         let socket = socket.map_err(|error| PortError::Open {
             at: "-unix-socket".to_owned(),
             error,
         })?;
-        let (protocols, budget) = (self.protocols.clone(), self.budget.clone());
+
+        let protocols = self.protocols.clone();
+        let budget = self.budget.clone();
         let socket_options = ListenerOptions {
             proxy: self.options.proxy.clone(),
             reporter: self.options.reporter.clone(),
@@ -318,6 +339,7 @@ impl Port {
             (listener, options)
         });
         let listeners = listeners.collect();
+
         let serving = self.runtime.spawn(async move {
             let at_socket = async {
                 if let Some(socket) = socket {
@@ -334,31 +356,31 @@ impl Port {
                 http::serve_listeners(listeners, endpoints.clone(), protocols, budget.clone());
             tokio::join!(at_port, at_socket);
         });
-        self.state = State::Open(shown, serving);
+        self.state = State::Open(endpoint_sender, serving);
         Ok(())
     }
 
-    /// Accept no more connections, and wait until the last one has ended.
+    /// Stops accepting connections, and waits for the open ones to end.
     pub(crate) async fn close(self) {
-        if let State::Open(shown, serving) = self.state {
-            drop(shown);
-            // After a panic, too, the port is closed.
+        if let State::Open(endpoint_sender, serving) = self.state {
+            drop(endpoint_sender);
+            // Ignore a join error, because the port is closed even if the task panicked.
             let _ = serving.await;
         }
     }
 }
 
 /// Returns whether sockets at these addresses would compete for the same connections.
-fn overlaps(one: SocketAddr, other: SocketAddr) -> bool {
-    // `[::]` accepts IPv4 too.
+fn overlaps(left: SocketAddr, right: SocketAddr) -> bool {
+    // Let the IPv6 wildcard cover both families, because `[::]` accepts IPv4 too.
     let covers = |wide: SocketAddr, narrow: SocketAddr| {
         wide.ip().is_unspecified() && (wide.is_ipv6() || narrow.is_ipv4())
     };
-    one.port() == other.port()
-        && (one.ip() == other.ip() || covers(one, other) || covers(other, one))
+    left.port() == right.port()
+        && (left.ip() == right.ip() || covers(left, right) || covers(right, left))
 }
 
-/// Warns if a socket unit opens a port to the network that the options keep on loopback.
+/// Warns if an inherited socket is reachable from the network although the options specify only loopback addresses.
 fn warn_if_wider(inherited: &std::net::TcpListener, listen: &Listen, flag: &str) {
     if let (Listen::At(wanted), Ok(actual)) = (listen, inherited.local_addr())
         && wanted.iter().all(|address| address.is_loopback())
@@ -377,76 +399,83 @@ async fn bind(listen: &Listen, flag: &'static str) -> Result<Vec<TcpSocket>, Por
         flag,
         error,
     };
+
     let addresses = match listen {
         Listen::Everywhere { port } => {
-            let all = [
+            let wildcards = [
                 SocketAddr::from(([0_u16; 8], *port)),
                 SocketAddr::from(([0_u8; 4], *port)),
             ];
-            let socket = bind_first(all, false).map_err(|error| failed(listen, error))?;
+            let socket = bind_first(wildcards, false).map_err(|error| failed(listen, error))?;
             return Ok(vec![socket]);
         }
         Listen::At(addresses) => addresses,
     };
+
     let mut sockets: Vec<TcpSocket> = Vec::new();
     for address in addresses {
-        // The system chooses one port for all.
+        // For port 0, reuse the first socket's port, so that all addresses share one port number.
         let chosen = sockets.first().and_then(|first| first.local_addr().ok());
         let port = match (address.port, chosen) {
             (0, Some(chosen)) => chosen.port(),
             (port, _) => port,
         };
+
         let resolved = lookup_host((address.host.as_str(), port)).await;
         let resolved = resolved.map_err(|error| PortError::UnknownHost {
             host: address.host.clone(),
             flag,
             error,
         })?;
+
         let has_ipv4 = addresses
             .iter()
             .any(|other| other.port == address.port && other.host.parse::<Ipv4Addr>().is_ok());
-        let without_ipv6 =
-            (address.host == "::" && !has_ipv4).then_some(SocketAddr::from(([0_u8; 4], port)));
-        let socket = bind_first(resolved.chain(without_ipv6), has_ipv4);
+        let may_fall_back = address.host == "::" && !has_ipv4;
+        let ipv4_fallback = may_fall_back.then_some(SocketAddr::from(([0_u8; 4], port)));
+        let socket = bind_first(resolved.chain(ipv4_fallback), has_ipv4);
         let listen = || Listen::At(vec![address.clone()]);
         sockets.push(socket.map_err(|error| failed(&listen(), error))?);
     }
     Ok(sockets)
 }
 
-/// A socket at the first of these addresses that this host has: without IPv6, IPv4 is enough. `[::]` accepts IPv4
-/// too unless `is_v6_only`, whatever `net.ipv6.bindv6only` says.
+/// Binds a socket to the first of `addresses` that works, so that a host without IPv6 can fall back to IPv4. `[::]` also
+/// accepts IPv4 unless `is_v6_only` is set, regardless of `net.ipv6.bindv6only`.
 fn bind_first(
     addresses: impl IntoIterator<Item = SocketAddr>,
     is_v6_only: bool,
 ) -> io::Result<TcpSocket> {
-    let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
+    let mut last_error = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in addresses {
         let socket = if address.is_ipv4() {
             TcpSocket::new_v4()
         } else {
             TcpSocket::new_v6()
         };
+
         let bound = socket.and_then(|socket| {
             if address.is_ipv6() {
                 SockRef::from(&socket).set_only_v6(is_v6_only)?;
             }
-            // First without SO_REUSEADDR, so that no other process can bind this port before it is opened. Some kernels
-            // remember the option of the bind, even if it is cleared afterwards.
+
+            // Try without SO_REUSEADDR first, so that no other process can bind this port before it is opened. Some kernels
+            // remember that the option was set during the bind, even if it is cleared afterwards.
             if socket.bind(address).is_err() {
-                // Connections of the last process may still be closing.
+                // Retry with SO_REUSEADDR, because the previous process's connections may still be closing.
                 socket.set_reuseaddr(true)?;
                 socket.bind(address)?;
                 socket.set_reuseaddr(false)?;
             }
             Ok(socket)
         });
+
         match bound {
             Ok(socket) => return Ok(socket),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 fn open(socket: TcpSocket, flag: &str) -> Result<TcpListener, PortError> {
@@ -466,6 +495,7 @@ fn advertised_url(
     if advertised.port != 0 {
         return Ok(advertised.url());
     }
+
     let port = bound.map_err(PortError::UnknownPort)?.port();
     Ok(advertised.with_port(port).url())
 }

@@ -8,19 +8,21 @@ use crate::config::{Action, help, read_action};
 use crate::host::logging::Logging;
 use crate::host::{Failure, exit, memory, stderr, systemd};
 
-/// Runs `etcd`.
+/// Runs the `etcd` program with this process's arguments and environment, and returns its exit code.
 pub fn main() -> ExitCode {
     exit::abort_on_panic();
     if dry_run::is_requested() {
         return dry_run::run();
     }
+
     let mut variables = env::current();
     let mut inspected = Ok(());
-    if let Some((of_service, note)) = systemd::inspected_environment(&variables) {
+    if let Some((service_variables, note)) = systemd::inspected_environment(&variables) {
         print_notes(&[note]);
-        inspected = systemd::check_inspected(&of_service);
-        variables = of_service;
+        inspected = systemd::check_inspected(&service_variables);
+        variables = service_variables;
     }
+
     let read = move || read_action(std::env::args_os().skip(1), &variables);
     match read() {
         Ok(Action::Help) => exit::print(&help::help()),
@@ -49,6 +51,7 @@ pub fn main() -> ExitCode {
             for note in notes {
                 tracing::warn!("{note}");
             }
+
             match daemon::run_until_signal(*config, logging, read) {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(failure) => {

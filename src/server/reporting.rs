@@ -1,4 +1,5 @@
-//! This host's report: a worker or a standby sends it, and a member keeps its statuses across a restart.
+//! Publishes this host's status report. Workers and standbys send it to a member, and members persist their own statuses
+//! across restarts.
 
 use std::io;
 use std::sync::Arc;
@@ -31,16 +32,16 @@ use crate::net::tls::{Acceptor, Connector};
 use crate::transport::http;
 use crate::wal::{RealDisk, load_statuses, save_statuses};
 
-/// The time between two reports of a standby, and between two attempts of a worker to find a member that takes reports.
+/// The interval between a standby's reports, and between a worker's attempts to find a member that accepts reports.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The shortest time between two reports. Changes within it share the next one.
+/// The minimum interval between reports. Changes during the pause are batched into the next report.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest delay until a member saves a status that has changed without a push.
+/// The interval at which a member saves statuses that changed without a notification.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Creates the source of this host's report.
+/// Creates the reporter that builds this host's status report.
 pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter> {
     let report = Report {
         name: config.name.clone(),
@@ -59,19 +60,26 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
         refused: Vec::new(),
         items: Items::default(),
     };
+
     let tls = tls.clone();
     Arc::new(Reporter::new(report, move || {
-        // Managed certificates do not expire.
+        // Skip managed certificates, because they do not expire.
         let ports = [&tls.client, &tls.peer].into_iter().flatten();
         let ports = ports.filter(|port| port.managed.is_none());
-        let own = tls.access.pages.expiry().map(|own| own.time.as_second());
-        let expiries = ports.map(Acceptor::expiry).chain(own);
+        let connector_expiry = tls
+            .access
+            .pages
+            .expiry()
+            .map(|expiry| expiry.time.as_second());
+        let expiries = ports.map(Acceptor::expiry).chain(connector_expiry);
         expiries.filter(|expiry| *expiry != 0).min()
     }))
 }
 
-/// Restores the statuses of a member's last run at once. Returns the task that saves them whenever they change, from cluster
-/// version 4 on: until then the member may go back to a release that refuses a directory with that file and no member.
+/// Restores the statuses from the member's last run, and returns a future that saves them whenever they change.
+///
+/// Nothing is saved below cluster version 4, because a downgrade is still possible. Older releases refuse a data directory
+/// that has the status file but no member.
 pub(super) fn keep_statuses(
     reporter: Arc<Reporter>,
     disk: RealDisk,
@@ -91,7 +99,9 @@ pub(super) fn keep_statuses(
     async move {
         loop {
             let _ = timeout(SAVE_INTERVAL, changes.changed()).await;
-            let (json, disk) = (summarize(reporter.report().items), disk.clone());
+
+            let json = summarize(reporter.report().items);
+            let disk = disk.clone();
             if json != saved && handle.applied().store.version() >= ClusterVersion::V4 {
                 saved.clone_from(&json);
                 if let Ok(Err(error)) = spawn_blocking(move || save_statuses(&disk, &json)).await {
@@ -102,7 +112,8 @@ pub(super) fn keep_statuses(
     }
 }
 
-/// The reports of a worker. Its poll of a member carries their digest; a report is sent if it changes, or that member lacks it.
+/// The sender of a worker's status reports. Each poll of a member carries only the report's digest. The full report is sent
+/// when it changes, or when the member does not have it.
 pub(super) struct WorkerReports {
     reporter: Arc<Reporter>,
     /// The last member that was polled, and its response to the heartbeat.
@@ -115,13 +126,14 @@ impl WorkerReports {
         Arc::new(Self { reporter, polled })
     }
 
-    /// Returns the request for the leader, with a heartbeat.
+    /// Builds the `/v2/leader` request that polls a member, with this worker's heartbeat in a header.
     pub(super) fn make_poll(&self) -> Request<Full<Bytes>> {
         let report = self.reporter.report();
         let heartbeat = Heartbeat {
             digest: report::digest(&to_json(&report)),
             name: report.name,
         };
+
         let mut request = Request::default();
         *request.uri_mut() = Uri::from_static("/v2/leader");
         mark_instance(request.headers_mut());
@@ -139,7 +151,8 @@ impl WorkerReports {
 
     /// Sends the report whenever it changes or a member wants it, without delaying the polls. Never returns.
     pub(super) async fn run(self: Arc<Self>, upstream: Arc<Upstream>) {
-        let (mut polled, mut refusals) = (self.polled.subscribe(), RepeatFilter::default());
+        let mut polled = self.polled.subscribe();
+        let mut refusals = RepeatFilter::default();
         let mut substitute = 0;
         let mut changes = watch_own_report(&self.reporter);
 
@@ -151,16 +164,19 @@ impl WorkerReports {
             let Some((mut member, mut result)) = polled.borrow_and_update().clone() else {
                 continue;
             };
-            // During an upgrade, the member in use may be of a release without reports.
+
+            // Try another member if this one ignored the heartbeat: during an upgrade, its release may not support reports.
             if result.is_none() {
                 let mut others = upstream.route.borrow().members.clone();
                 others.retain(|other| *other != member);
                 if let Some(other) = others.get(substitute % others.len().max(1)) {
                     member = other.clone();
                     let response = fetch(&upstream, &member, self.make_poll()).await.ok();
-                    result = response.and_then(|all| all.headers().get(HEARTBEAT_HEADER).cloned());
+                    result = response
+                        .and_then(|response| response.headers().get(HEARTBEAT_HEADER).cloned());
                 }
             }
+
             match result {
                 None => {
                     substitute += 1;
@@ -170,7 +186,7 @@ impl WorkerReports {
                 Some(result) if result == KNOWN || result == WANTED => {
                     changes.mark_unchanged();
 
-                    // After a failure the next poll shows that it is still wanted.
+                    // Do not retry on failure, because the member asks for the report again at the next poll.
                     let request = make_put(&self.reporter.report());
                     if let Ok(response) = fetch(&upstream, &member, request).await {
                         log_refusal(&mut refusals, read_refusal(response.body()).as_deref());
@@ -196,14 +212,15 @@ async fn fetch(
     Ok(response)
 }
 
-/// Sends the report of a standby to the peer port of the leader, where the standby's certificate counts, until it is
-/// admitted.
+/// Sends a standby's report to the leader periodically, until the standby becomes a member. Uses the leader's peer port,
+/// because that port accepts the standby's certificate.
 pub(super) async fn report_as_standby(
     reporter: Arc<Reporter>,
     tls: Connector,
     leader: watch::Receiver<Option<Member>>,
 ) {
-    let (mut address, mut refusals) = (None, RepeatFilter::default());
+    let mut address = None;
+    let mut refusals = RepeatFilter::default();
     let mut changes = watch_own_report(&reporter);
 
     loop {
@@ -211,11 +228,13 @@ pub(super) async fn report_as_standby(
         if report.role != Role::Standby {
             return;
         }
+
         let current = leader.borrow().clone();
         address = current
             .and_then(|leader| peer_address(&leader.peer_url).ok())
             .or(address);
-        // The standby logs by itself that it reaches no member.
+
+        // Ignore connection errors, because the standby already logs when it cannot reach a member.
         if let Some(address) = &address
             && let Ok(response) = http::request(&tls, address, make_put(&report), INTERVAL).await
         {
@@ -239,7 +258,7 @@ fn read_refusal(body: &[u8]) -> Option<String> {
     serde_json::from_slice::<Verdict>(body).ok()?.message
 }
 
-/// Logs a new reason for a refusal, and the end of the refusals.
+/// Logs when a report is refused for a new reason, and when reports are accepted again.
 fn log_refusal(refusals: &mut RepeatFilter, reason: Option<&str>) {
     match reason {
         Some(reason) if refusals.is_new(reason) => {

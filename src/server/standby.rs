@@ -21,12 +21,13 @@ use crate::wal::Note;
 /// longer than an election takes.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest time between two such requests otherwise, which bounds how long clients are sent to a dead leader.
+/// The maximum interval between member list requests while a leader is known. It bounds how long clients are redirected
+/// to a dead leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A standby.
+/// A host that redirects clients to the leader while it waits for a free slot in the cluster.
 pub struct Standby {
-    /// None once it was admitted to the cluster.
+    /// The state needed to join the cluster. `None` once the standby has been admitted.
     prepared: Option<Box<PreparedStandby>>,
     leader: watch::Sender<Option<Member>>,
     pub(super) pages: Arc<StandbyPages>,
@@ -36,16 +37,16 @@ pub struct Standby {
 /// A failure to refresh the member list.
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
-    /// No contact has one.
+    /// No contacted host returned a member list.
     #[error("{0}")]
     NoMemberList(NoMemberList),
-    /// It cannot be written to the data directory.
+    /// The member list cannot be written to the data directory.
     #[error("{0}")]
     Disk(Failure),
 }
 
 impl Standby {
-    /// A standby that runs; `stop` is the signal in `policy`.
+    /// Creates a running standby. `stop` must be the sender for the stop signal in `policy`.
     pub fn new(
         prepared: Box<PreparedStandby>,
         policy: ConnectionPolicy,
@@ -55,6 +56,7 @@ impl Standby {
         let name = prepared.spec.name.clone();
         let members = list.members.len();
         info!(name, cluster = %list.cluster, members, "standing by");
+
         let leader = watch::Sender::new(list.leader().cloned());
         prepared.contacts.access.port.stand_by(leader.subscribe());
         let pages = StandbyPages::new(name, list.cluster, leader.subscribe(), policy);
@@ -67,7 +69,7 @@ impl Standby {
     }
 
     /// Creates the standby for a member that is being replaced: it redirects to the leader of `members`, and does not ask
-    /// for a slot itself. `stop` is the signal in `policy`.
+    /// for a slot itself. `stop` must be the sender for the stop signal in `policy`.
     pub fn of_damaged(
         name: String,
         members: &MemberList,
@@ -86,27 +88,27 @@ impl Standby {
         }
     }
 
-    /// The leader of the cluster as far as the standby knows, now and later.
+    /// Subscribes to the standby's view of the current leader.
     pub fn leader(&self) -> watch::Receiver<Option<Member>> {
         self.leader.subscribe()
     }
 
-    /// Returns the handler of its client port.
+    /// Returns the request handler for the client port.
     pub fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
 
-    /// Returns the handler of its monitoring port.
+    /// Returns the request handler for the monitoring port.
     pub fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }
 
-    /// Returns the handler of its peer port.
+    /// Returns the request handler for the peer port.
     pub fn peer_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Peer(PeerPages::Standby), self.pages.clone())
     }
 
-    /// Wait for a slot in the cluster; returns the member that can start. The first attempt to join comes after one
+    /// Waits for a free slot, joins, and returns the member ready to start. The first attempt to join comes after one
     /// sync interval, so that a member that was removed stays away for at least that long.
     ///
     /// # Errors
@@ -115,63 +117,71 @@ impl Standby {
     pub async fn wait_for_seat(&mut self) -> Result<PreparedMember, Failure> {
         let mut last_reason = String::new();
         let mut until_attempt = None;
+
         while let Some(mut standby) = self.prepared.take() {
             let mut reason = sync(&mut standby)
                 .await
                 .err()
                 .map(|error| error.to_string());
             self.leader.send_replace(standby.members.leader().cloned());
+
             let interval = standby.members.settings.sync_interval();
-            let mut rest = *until_attempt.get_or_insert(interval);
-            if rest.is_zero() && reason.is_none() && standby.members.has_free_seat() {
+            let mut remaining = *until_attempt.get_or_insert(interval);
+            let may_join =
+                remaining.is_zero() && reason.is_none() && standby.members.has_free_seat();
+            if may_join {
                 match try_to_join(*standby).await? {
                     Attempt::Admitted(member) => return Ok(*member),
                     Attempt::Failed(back, why) => {
                         standby = back;
                         reason = Some(why);
-                        rest = interval;
+                        remaining = interval;
                     }
                 }
             }
-            // Log a reason once, not after each attempt.
+
+            // Log only when the reason changes, so that retries do not flood the log.
             let reason = reason.unwrap_or_default();
             if reason != last_reason && !reason.is_empty() {
                 warn!(reason, "standby cannot reach or join the cluster");
             }
-            if !reason.is_empty() || rest.is_zero() {
+            if !reason.is_empty() || remaining.is_zero() {
                 last_reason = reason;
             }
+
             let pause = match standby.members.leader() {
                 Some(_) => interval.min(POLL_INTERVAL),
                 None => interval.min(LEADERLESS_INTERVAL),
             };
-            until_attempt = Some(rest.saturating_sub(pause));
+            until_attempt = Some(remaining.saturating_sub(pause));
             self.prepared = Some(standby);
             sleep(pause).await;
         }
         Err("the standby was admitted to the cluster before".into())
     }
 
-    /// Ask its idle connections to end.
+    /// Signals the standby's idle connections to close.
     pub fn end_requests(&self) {
-        // Without a server there are no connections.
+        // Ignore a send error, which only means that there are no connections to close.
         let _ = self.stop.send(true);
     }
 }
 
-/// Request the current member list, and keep it in the data directory.
+/// Fetches the current member list, and saves it in the data directory.
 async fn sync(standby: &mut PreparedStandby) -> Result<(), SyncError> {
     let cluster = standby.members.cluster;
-    // The members may have switched to or from TLS along with this host since their URLs were recorded.
+
+    // Try this host's URL scheme first, because the cluster may have switched to or from TLS since the URLs were recorded.
     let tls = standby.spec.peer_url.starts_with("https://");
     let recorded = contacts(standby);
     let own_scheme = recorded.iter().map(|address| address.clone().with_tls(tls));
     let both: Vec<Address> = own_scheme.chain(recorded.iter().cloned()).collect();
     let contacts = standby.spec.list_others([], &both);
+
     match find_member_list(&standby.contacts.access.pages, &contacts, cluster).await {
         Ok(list) => save(standby, list),
         Err(error) => {
-            // The last known leader may not be the leader any more.
+            // Forget the leader, because it may have changed while no member was reachable.
             standby.members.leader = None;
             Err(SyncError::NoMemberList(error))
         }
@@ -191,7 +201,7 @@ fn save(standby: &mut PreparedStandby, list: MemberList) -> Result<(), SyncError
 /// The outcome of an attempt to join.
 enum Attempt {
     Admitted(Box<PreparedMember>),
-    /// The standby, and the reason.
+    /// The attempt failed. Holds the standby for the next attempt, and the reason.
     Failed(Box<PreparedStandby>, String),
 }
 
@@ -204,12 +214,13 @@ async fn try_to_join(standby: PreparedStandby) -> Result<Attempt, Failure> {
         contacts,
         limits,
     } = standby;
+
     let seat_contacts = Contacts {
         access: contacts.access.clone(),
         peers,
     };
     let cluster = Some(members.cluster);
-    let asked = request_seat(
+    let request = request_seat(
         directory,
         spec.clone(),
         cluster,
@@ -217,18 +228,20 @@ async fn try_to_join(standby: PreparedStandby) -> Result<Attempt, Failure> {
         RetryPolicy::ONCE,
         limits,
     );
-    let (mut directory, failure) = match asked.await? {
+    let (mut directory, failure) = match request.await? {
         SeatRequest::Admitted(member) => return Ok(Attempt::Admitted(member)),
         SeatRequest::Failed(directory, failure) => (*directory, failure),
     };
+
     match failure.refusal() {
         Some(Refusal::Full(list)) => members = *list.clone(),
-        // The next attempt uses a new id.
+        // Retire the removed member's id, so that the next attempt uses a new id.
         Some(Refusal::Removed) => {
             directory.retire_member()?;
         }
         Some(_) | None => {}
     }
+
     let standby = PreparedStandby {
         directory,
         spec,
@@ -239,7 +252,7 @@ async fn try_to_join(standby: PreparedStandby) -> Result<Attempt, Failure> {
     Ok(Attempt::Failed(Box::new(standby), failure.to_string()))
 }
 
-/// The addresses to ask: the members, then the peers from the options.
+/// Returns the addresses to contact: first the known members, then the configured peers.
 fn contacts(standby: &PreparedStandby) -> Vec<Address> {
     let members = standby.members.contacts();
     standby.spec.list_others(members, &standby.contacts.peers)

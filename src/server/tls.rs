@@ -1,4 +1,4 @@
-//! The TLS of a server: at its two ports, and to other servers.
+//! A server's TLS configuration, for its client and peer ports and for outgoing connections.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -18,33 +18,37 @@ use crate::net::tls::{Acceptor, Connector, Error, Prepared, Trust};
 use crate::net::{ProxyRule, roles};
 use crate::transport::{PeerPort, TlsMode};
 
-/// The TLS of a server, read before anything is changed. Clones share their state.
+/// A server's certificates and secrets, loaded at startup before any data is modified. Clones share their state.
 #[derive(Clone)]
 pub struct Tls {
-    /// For the client port; none for plain HTTP.
+    /// The client port's TLS acceptor, or `None` for plain HTTP.
     pub(super) client: Option<Acceptor>,
-    /// For the peer port; none for plain HTTP.
+    /// The peer port's TLS acceptor, or `None` for plain HTTP.
     pub(super) peer: Option<Acceptor>,
-    /// For links, and for what proves that this host may join.
+    /// The TLS settings for peer links, and the credentials with which this host joins a cluster.
     pub(super) access: PeerAccess,
-    /// Whether there are certificates for peers.
+    /// Whether peer certificate files are configured.
     has_peer_files: bool,
     pub(super) managed: Option<ManagedTls>,
 }
 
 impl Tls {
-    /// Read the files named in the options.
+    /// Loads and checks the configured certificate and secret files.
     ///
     /// # Errors
     ///
     /// [`Failure::Options`]: the first file that cannot be read or is not valid.
     pub(super) fn open(config: &MemberConfig) -> Result<Self, Failure> {
         let tls = Self::read(config)?;
+
         let [client, peer] = try_roles(config);
-        if config.discovery.is_some() || !config.peers.is_empty() {
+        let has_peers = config.discovery.is_some() || !config.peers.is_empty();
+        if has_peers {
             peer.clone()?;
         }
-        // Other clients may accept what etcdctl does not, and a single member has no links.
+
+        // Only warn about the remaining problems: other clients may accept a certificate that etcdctl rejects, and a single
+        // member has no peer links.
         for outcome in [client, peer] {
             if let Some(problem) = outcome.unwrap_or_else(|failure| Some(failure.to_string())) {
                 warn!("{problem}");
@@ -56,8 +60,10 @@ impl Tls {
     fn read(config: &MemberConfig) -> Result<Self, Failure> {
         let invalid = |what: &'static str| {
             move |error: Error| {
-                let hidden = error.path().filter(|_| sandbox::is_service());
-                let hint = hidden.and_then(sandbox::explain_hidden);
+                let hint = match error.path() {
+                    Some(path) if sandbox::is_service() => sandbox::explain_hidden(path),
+                    _ => None,
+                };
                 let hint = hint.map_or_else(String::new, |hint| format!(" ({hint})"));
                 Failure::Options(format!("TLS {what}: {error}{hint}"))
             }
@@ -68,15 +74,19 @@ impl Tls {
                 .then(|| Acceptor::with_policy(files.clone(), policy.clone()))
                 .transpose()
         };
-        let (for_clients, for_peers) = (&config.etcd3.client_tls, &config.etcd3.peer_tls);
+
+        let for_clients = &config.etcd3.client_tls;
+        let for_peers = &config.etcd3.peer_tls;
         let pages = Connector::with_policy(config.peer_tls.clone(), for_peers.clone());
         let pages = pages.map_err(invalid("to peers"))?;
         let links = LinkTls::with_policy(config.peer_tls.clone(), for_peers.clone());
         let links = links.map_err(invalid("between members"))?;
+
         let file = config.peer_secret_file.clone();
         let file = file.or_else(|| systemd::credential(PEER_SECRET));
         let secrets = Secrets::open(file)
             .map_err(|error| Failure::Options(format!("-peer-secret-file: {error}")))?;
+
         let managed = ManagedTls::open(config, &secrets)?;
         let (client, peer, pages) = match &managed {
             Some(ManagedTls { tls, .. }) => {
@@ -90,18 +100,27 @@ impl Tls {
                 pages,
             ),
         };
-        // Workers have the discovery URL too, so with managed TLS it only finds addresses.
-        let discovery = config.discovery.as_ref().filter(|_| managed.is_none());
+
+        // With managed TLS, do not use the discovery token as a credential, because workers know the URL too.
+        let discovery = if managed.is_none() {
+            config.discovery.as_ref()
+        } else {
+            None
+        };
+        let tls_mode = if config.managed.is_on {
+            Some(TlsMode::Managed)
+        } else if config.managed.is_declined {
+            Some(TlsMode::Off)
+        } else {
+            None
+        };
+
         Ok(Self {
             client,
             peer,
             managed,
             access: PeerAccess {
-                port: PeerPort::with_tls_mode(
-                    links,
-                    (config.managed.is_on.then_some(TlsMode::Managed))
-                        .or(config.managed.is_declined.then_some(TlsMode::Off)),
-                ),
+                port: PeerPort::with_tls_mode(links, tls_mode),
                 pages,
                 secrets,
                 token: discovery.and_then(DiscoveryUrl::secret),
@@ -110,7 +129,7 @@ impl Tls {
         })
     }
 
-    /// Checks the files named in the options, and tries each certificate in its roles. Returns the warnings.
+    /// Validates the configured files, and tests each certificate for its use as a server or client. Returns the warnings.
     ///
     /// # Errors
     ///
@@ -118,6 +137,7 @@ impl Tls {
     pub(crate) fn check_files(config: &MemberConfig) -> Result<Vec<String>, Failure> {
         let tls = Self::read(config)?;
         tls.prepare()?;
+
         let mut warnings = tls.expiry_warnings();
         read_token(config, |warning| warnings.push(warning))?;
         for outcome in try_roles(config) {
@@ -126,7 +146,7 @@ impl Tls {
         Ok(warnings)
     }
 
-    /// Reload certificates, keys, CAs and secrets, all or none; returns whether any are configured. Connections whose
+    /// Reloads certificates, keys, CAs and secrets atomically. Returns whether any are configured. Connections whose
     /// certificate is no longer trusted end.
     ///
     /// # Errors
@@ -136,10 +156,12 @@ impl Tls {
         let prepared = self.prepare()?;
         let secrets = self.access.secrets.read_again();
         let secrets = secrets.map_err(|error| Failure::Options(error.to_string()))?;
+
         if let Some(ManagedTls { tls, .. }) = &self.managed {
             tls.replace(secrets.clone())
                 .map_err(|error| Failure::Options(error.to_string()))?;
         }
+
         let is_configured = !prepared.is_empty() || !secrets.is_empty();
         self.access.secrets.replace(secrets);
         prepared.into_iter().for_each(Prepared::apply);
@@ -153,6 +175,7 @@ impl Tls {
             .map(Acceptor::prepare)
             .collect::<Result<Vec<_>, Error>>()
             .map_err(invalid)?;
+
         if self.has_peer_files {
             prepared.push(self.access.pages.prepare().map_err(invalid)?);
             prepared.push(self.access.port.tls().prepare().map_err(invalid)?);
@@ -160,7 +183,7 @@ impl Tls {
         Ok(prepared)
     }
 
-    /// Returns when the first of the certificates in use expired; none while all are valid.
+    /// Returns the earliest expiry time among the ports' expired certificates, or `None` if none has expired.
     pub(super) fn find_expired(&self) -> Option<Timestamp> {
         let expiries = [&self.client, &self.peer]
             .into_iter()
@@ -172,7 +195,7 @@ impl Tls {
         Timestamp::from_second(first).ok()
     }
 
-    /// A warning for each certificate that has expired or expires soon, and for each expired CA.
+    /// Returns a warning for each certificate that has expired or expires soon, and for each expired CA.
     pub fn expiry_warnings(&self) -> Vec<String> {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
         acceptors
@@ -188,17 +211,17 @@ impl Tls {
     }
 }
 
-/// The inode and the time of the last change of each certificate and key.
+/// The inode and ctime (seconds, nanoseconds) of each certificate and key file.
 pub(super) type Fingerprint = Vec<Option<(u64, i64, i64)>>;
 
-/// Returns a value that changes when a certificate or a key of the options is replaced.
+/// Returns a value that changes when a configured certificate or key file is replaced.
 pub(super) fn fingerprint(config: &MemberConfig) -> Fingerprint {
-    let all = [
+    let identities = [
         &config.client_tls,
         &config.peer_tls,
         &config.etcd3.peer_tls.client_identity,
     ];
-    let paths = all
+    let paths = identities
         .into_iter()
         .flatten()
         .flat_map(|files| [&files.cert, &files.key]);
@@ -208,27 +231,28 @@ pub(super) fn fingerprint(config: &MemberConfig) -> Fingerprint {
         .collect()
 }
 
-/// Tries the certificates of the client port and of the peer port. A success may carry a warning.
+/// Tests whether the client port's and the peer port's certificates are usable. A success may carry a warning.
 fn try_roles(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
     let client = config.client_tls.as_ref().map(|files| {
         let warning = roles::check_server(files, &config.client.advertised.host)?;
-        match config
-            .v3
-            .as_ref()
-            .filter(|_| warning.is_none() && !config.is_v3_default)
-        {
-            Some(v3) => roles::check_server(files, &v3.advertised.host),
-            None => Ok(warning),
+        match &config.v3 {
+            Some(v3) if warning.is_none() && !config.is_v3_default => {
+                roles::check_server(files, &v3.advertised.host)
+            }
+            _ => Ok(warning),
         }
     });
-    let peer = config
-        .peer_tls
-        .as_ref()
-        // A proxy has no peer port; its certificate is only that of a client.
-        .filter(|_| config.proxy.is_none())
-        .map(|files| {
-            roles::check_peer(files, &config.etcd3.peer_tls, &config.peer.advertised.host)
-        });
+
+    // Skip the check on a proxy, which has no peer port and uses this certificate only as a client.
+    let peer = match &config.peer_tls {
+        Some(files) if config.proxy.is_none() => Some(roles::check_peer(
+            files,
+            &config.etcd3.peer_tls,
+            &config.peer.advertised.host,
+        )),
+        _ => None,
+    };
+
     [("clients", client), ("peers", peer)].map(|(port, outcome)| {
         match outcome.unwrap_or(Ok(None)) {
             Ok(warning) => Ok(warning.map(|warning| format!("TLS for {port}: {warning}"))),
@@ -237,8 +261,8 @@ fn try_roles(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
     })
 }
 
-/// The directory of the configured discovery token. The service's certificate must be signed by a CA of the system or
-/// one from the options.
+/// Returns a client for the configured discovery token, if there is one. The discovery service's certificate must be signed
+/// by a system CA or a configured CA.
 ///
 /// # Errors
 ///
@@ -247,6 +271,7 @@ pub(super) fn token_directory(config: &MemberConfig) -> Result<Option<TokenDirec
     let Some(url) = config.discovery.clone() else {
         return Ok(None);
     };
+
     let files = [&config.client_tls, &config.peer_tls];
     let files = files.into_iter().flatten();
     let cas = files.filter_map(|files| files.ca.clone()).collect();
@@ -256,6 +281,7 @@ pub(super) fn token_directory(config: &MemberConfig) -> Result<Option<TokenDirec
         Ok(Connector::default())
     };
     let tls = tls.map_err(|error| Failure::Options(format!("TLS to {}: {error}", url.service)))?;
+
     let proxy = config
         .discovery_proxy
         .clone()

@@ -14,23 +14,23 @@ use crate::host::Failure;
 /// A failure to open the socket.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SocketError {
-    /// Another process listens there.
+    /// Another process is listening on the path.
     #[error("another process listens on {0} (is another etcd running?)")]
     InUse(PathBuf),
-    /// There is a file of another kind.
+    /// The path exists but is not a socket.
     #[error("{0} exists and is not a socket")]
     NotASocket(PathBuf),
-    /// There is no group of this name.
+    /// The configured group does not exist.
     #[error("group {0} does not exist")]
     UnknownGroup(String),
-    /// The socket cannot be given to this group.
+    /// Changing the socket's group failed.
     #[error(
         "cannot give the socket to the group {0}: {1}; etcd must be in that group. For etcd.service, run \
          systemctl edit etcd and add the lines [Service], SupplementaryGroups={0}, PrivateUsers=no and \
          SystemCallFilter=@chown"
     )]
     Group(String, nix::Error),
-    /// The system refuses it.
+    /// A system call failed.
     #[error("cannot listen on {0}: {1}")]
     System(PathBuf, io::Error),
 }
@@ -46,7 +46,7 @@ impl From<SocketError> for Failure {
     }
 }
 
-/// Open the socket, with its mode and group, in place of one that a process left behind.
+/// Opens the socket with the configured mode and group, replacing a stale socket file if there is one.
 ///
 /// # Errors
 ///
@@ -55,6 +55,7 @@ pub(super) fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
     let path = &options.path;
     let system = |error| SocketError::System(path.clone(), error);
     remove_abandoned(path)?;
+
     let group = match &options.group {
         None => None,
         Some(name) => {
@@ -62,19 +63,21 @@ pub(super) fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
             Some(group.ok_or_else(|| SocketError::UnknownGroup(name.clone()))?)
         }
     };
+
     let listener = UnixListener::bind(path).map_err(system)?;
     let created_with = fs::metadata(path).map_err(system)?.gid();
     if let Some(group) = group.filter(|group| group.gid.as_raw() != created_with) {
         chown(path, None, Some(group.gid))
             .map_err(|error| SocketError::Group(group.name, error))?;
     }
+
     let mode = Permissions::from_mode(options.mode);
     fs::set_permissions(path, mode).map_err(system)?;
     listener.set_nonblocking(true).map_err(system)?;
     Ok(listener)
 }
 
-/// Remove the socket of a process that has ended.
+/// Removes a stale socket file. Fails if a process still listens on it.
 fn remove_abandoned(path: &Path) -> Result<(), SocketError> {
     let found = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -83,6 +86,7 @@ fn remove_abandoned(path: &Path) -> Result<(), SocketError> {
     if !found.file_type().is_socket() {
         return Err(SocketError::NotASocket(path.to_owned()));
     }
+
     match UnixStream::connect(path) {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
         _ => return Err(SocketError::InUse(path.to_owned())),

@@ -1,4 +1,5 @@
-//! The hooks of enrolled clients in rollouts. They take no turn and halt no other host, so nothing about them is replicated.
+//! Rollout steps from bystanders, which are enrolled clients rather than workers or members. Their hooks take no turns and
+//! cannot halt other hosts, so their state is not replicated.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -8,28 +9,31 @@ use crate::fleet::rollout::legacy::Records;
 use crate::fleet::rollout::{Change, Group, Refusal, Request, Response, RolloutStep, Verdict};
 use crate::store::Store;
 
-/// For each enrolled client, records in which it is the only host. Without a halt there, its hook would apply a bad state
-/// and roll it back without end.
+/// Private rollout records for each enrolled client. They remember the client's halts, so that its hook does not apply and
+/// roll back the same bad values forever.
 #[derive(Default)]
 pub(super) struct Bystanders(Mutex<BTreeMap<String, Records>>);
 
 impl Bystanders {
-    /// Carries out the step of a client. It waits only for a state that has failed, on itself or on a host of the rollout.
+    /// Applies a client's rollout step. The client is blocked only from values that have failed, either on the client or on a
+    /// host of the rollout.
     pub(super) fn take_step(
         &self,
         store: &Store,
         (group, host): (Group, String),
         request: Request,
     ) -> Result<Response, Refusal> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !all.contains_key(&host) {
-            all.retain(|name, _| is_bystander(store, name));
+        let mut by_client = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if !by_client.contains_key(&host) {
+            by_client.retain(|name, _| is_bystander(store, name));
         }
-        let own = all.entry(host.clone()).or_default();
-        // `rollout resume` does not reach these records, so a restart of the hook takes its place.
+
+        let records = by_client.entry(host.clone()).or_default();
+        // Clear the client's halt when its hook restarts, because `rollout resume` does not affect these private records.
         if request.seen == 0 {
-            own.rollouts.remove(&group);
+            records.rollouts.remove(&group);
         }
+
         let halt = if let RolloutStep::Ask {
             view,
             is_retry: false,
@@ -42,7 +46,7 @@ impl Bystanders {
         };
         let verdict = match halt {
             Some(halt) => Verdict::Wait(halt),
-            None => own.apply(&Change::Step {
+            None => records.apply(&Change::Step {
                 group,
                 host,
                 instance: None,
@@ -50,12 +54,14 @@ impl Bystanders {
                 request,
             })?,
         };
-        let revision = own.revision;
+
+        let revision = records.revision;
         Ok(Response::new(revision, verdict))
     }
 }
 
-/// Returns whether a name is that of a client that takes no part in rollouts. Below version 5, another member may register it.
+/// Returns whether `name` is an enrolled client, which takes no part in rollouts. Always false below cluster version 5,
+/// where an older member may still register the client as a participant.
 pub(super) fn is_bystander(store: &Store, name: &str) -> bool {
     store.version() >= ClusterVersion::V5
         && store

@@ -9,12 +9,12 @@ use crate::cluster::join_token::P256Key;
 use crate::membership::enrolment::Issued;
 use crate::net::managed::read_public_key;
 
-/// The longest limited lifetime of a certificate, in seconds.
+/// The maximum lifetime of a certificate that expires, in seconds (100 years).
 const TTL_MAX: u64 = 36_525 * 24 * 3600;
 
 impl Service {
-    /// Enrols or renews a client with the current CAs. Without `public_key` it keeps its key, and without `ttl` its expiry; a
-    /// `ttl` of 0 removes that.
+    /// Enrols a client, or renews its certificate, with the current CAs. The client keeps its key if `public_key` is `None`,
+    /// and its expiry if `ttl` is `None`. A `ttl` of 0 means no expiry.
     pub(crate) async fn add_client(
         &self,
         name: &str,
@@ -24,10 +24,15 @@ impl Service {
     ) -> Result<Issued, HostError> {
         let reports = &self.registrar()?.administration.reports;
         self.check_name_is_free(reports, name).await?;
-        let (tls, hosts, time) = (&self.registrar()?.tls, self.hosts(), unix_time());
+
+        let tls = &self.registrar()?.tls;
+        let hosts = self.hosts();
+        let time = unix_time();
+
         let key = public_key.as_ref().map(KeyId::from);
         let key = key.or_else(|| Some(hosts.get(name)?.enrolment.identity.key));
         let key = key.ok_or_else(|| HostRefusal::UnknownHost(name.to_owned()))?;
+
         let old = hosts
             .get(name)
             .filter(|old| old.enrolment.identity.key == key && !old.is_revoked);
@@ -40,6 +45,7 @@ impl Service {
             Some(ttl @ ..=TTL_MAX) => Some(time + ttl),
             Some(_) => return Err(HostError::LongLifetime),
         };
+
         let public_key = public_key.or_else(|| old?.details.public_key);
         let change = HostChange::Enrol {
             name: name.to_owned(),
@@ -49,7 +55,7 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // A store that cannot record the expiry refuses the change.
+            // Always include an expiry, so that an older cluster refuses the change instead of ignoring the limit.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,
@@ -58,6 +64,7 @@ impl Service {
             }),
         };
         self.change_hosts(&change).await?;
+
         Ok(Issued {
             certificate: public_key
                 .map(|key| tls.issue(name, &key, expiry))
@@ -71,8 +78,8 @@ impl Service {
         Ok(self.registrar()?.tls.export_cas()?)
     }
 
-    /// Records what the certificate of a client with this key shows and its record lacks: a CA that a restore has lost, the
-    /// arrival of renewed files, or its public key.
+    /// Updates a client's record from the certificate that it presents. This recovers CAs that a restore has lost, confirms
+    /// that a renewed certificate was delivered, and fills in a missing public key.
     pub(crate) async fn record_certificate(
         &self,
         key: KeyId,
@@ -80,20 +87,26 @@ impl Service {
     ) -> Result<(), HostError> {
         let hosts = self.hosts();
         let (_, host) = hosts.find_record(key)?;
-        let (None, Some(public_key)) = (host.enrolment.token, read_public_key(certificate)) else {
+        let is_worker = host.enrolment.token.is_some();
+        if is_worker {
+            return Ok(());
+        }
+        let Some(public_key) = read_public_key(certificate) else {
             return Ok(());
         };
-        let shown = self.registrar()?.tls.find_endorsers(certificate, key);
-        if !shown.is_subset(&host.enrolment.cas) {
+
+        let endorsers = self.registrar()?.tls.find_endorsers(certificate, key);
+        if !endorsers.is_subset(&host.enrolment.cas) {
             self.take_turn(Some(key))?;
-            self.change_hosts(&HostChange::Confirm(key, &shown | &host.enrolment.cas))
+            self.change_hosts(&HostChange::Confirm(key, &endorsers | &host.enrolment.cas))
                 .await?;
         }
+
         let is_recorded =
-            host.details.public_key.is_some() && shown.is_disjoint(&host.details.undelivered);
+            host.details.public_key.is_some() && endorsers.is_disjoint(&host.details.undelivered);
         if !is_recorded && self.has_key_details() {
             self.take_turn(Some(key))?;
-            self.change_hosts(&HostChange::RecordCertificate(key, public_key, shown))
+            self.change_hosts(&HostChange::RecordCertificate(key, public_key, endorsers))
                 .await?;
         }
         Ok(())

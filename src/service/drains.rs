@@ -14,15 +14,15 @@ use crate::fleet::rollout::{
 };
 use crate::membership::reports::Reports;
 
-/// The longest delay of a drain for the latest report of its host. The leader adds the services that it has missed.
+/// How long a drain waits for its host's latest report. The leader later adds any services that the drain has missed.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The longest wait with [`DrainMode::Wait`]. It is well below the 30 s for which released clients wait for a response.
+/// The maximum wait with [`DrainMode::Wait`]. It is well below the 30 s response timeout of released clients.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The handling of an operator's drain that the rules do not allow yet. It is the query parameter `mode`, because members
+/// How to handle an operator's drain that is not allowed yet. It is sent as the query parameter `mode`, because members
 /// of earlier releases refuse unknown fields in a [`DrainOrder`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DrainMode {
@@ -35,7 +35,7 @@ pub(crate) enum DrainMode {
 }
 
 impl Service {
-    /// Begins or ends a drain of the caller's own host. Only that of a reboot needs less than root.
+    /// Begins or ends a drain of the caller's own host. This requires root, unless the drain is for a reboot.
     pub(crate) async fn drain_own_host(
         &self,
         caller: &Principal,
@@ -52,17 +52,18 @@ impl Service {
             return Err(RecordError::Denied);
         }
 
-        // Copies that share a machine id would all take the reboot lock for their own.
+        // Refuse to reboot a cloned host, because clones share a machine id and would all believe that they hold the lock.
         let is_reboot = order.cause == Cause::Reboot && order.reason.is_some();
         if is_reboot && !store.has_member_named(&host) && reports.is_contested(&host) {
             return Err(Refusal::Copied(host).into());
         }
 
-        let Some(queue) = order
-            .queue
-            .as_ref()
-            .filter(|_| order.cause == Cause::Reboot)
-        else {
+        let reboot_queue = if order.cause == Cause::Reboot {
+            order.queue.as_ref()
+        } else {
+            None
+        };
+        let Some(queue) = reboot_queue else {
             let reports = to_trust(&store, caller).is_trusted().then_some(reports);
             return self.drain(host, order, mode, reports).await;
         };
@@ -81,7 +82,8 @@ impl Service {
         Ok(response)
     }
 
-    /// Begins or ends a drain. With `reports`, which have its services, the host counts as drained or out for others.
+    /// Begins or ends a drain. If `reports` is given, the host's reported services are recorded, so that they count as down
+    /// when other hosts ask for a turn.
     pub(crate) async fn drain(
         &self,
         host: String,
@@ -99,7 +101,7 @@ impl Service {
                 return Ok(response);
             }
 
-            // Respond with an error, because a script may take status 200 for a drained host.
+            // Respond with an error, because a script may assume from status 200 that the host is drained.
             let blocker = response.blocker.as_ref();
             let reason =
                 blocker.map_or_else(|| obstacle.to_string(), |blocker| blocker.reason.clone());
@@ -108,7 +110,8 @@ impl Service {
                     "{host} may not reboot yet: {reason}"
                 )));
             }
-            if started.elapsed() >= WAIT_MAX || blocker.is_some_and(|blocker| blocker.is_stuck) {
+            let is_stuck = blocker.is_some_and(|blocker| blocker.is_stuck);
+            if started.elapsed() >= WAIT_MAX || is_stuck {
                 return Err(RecordError::Conflict(format!(
                     "{host} is not drained: {reason}; try again later, or drain it anyway with \
                      etcdctl host drain --force of release 0.4.0 or later, or with ?mode=force"
@@ -128,7 +131,10 @@ impl Service {
     ) -> Result<Response, RecordError> {
         let is_operator = order.cause == Cause::Operator;
         let has_coordinator = self.applied().store.has_coordinator();
-        let reports = reports.filter(|_| self.applied().store.has_rule());
+        let reports = match reports {
+            Some(reports) if self.applied().store.has_rule() => Some(reports),
+            _ => None,
+        };
         let seen = || order.seen.unwrap_or_else(|| self.records_revision());
 
         if is_operator && let Some(reason) = &order.reason {
@@ -156,8 +162,8 @@ impl Service {
         self.change_records(&change).await
     }
 
-    /// Lists the services that a request takes from its host's report. A coordinator gets none, because it reads the
-    /// reports itself and checks the rights of their senders.
+    /// Lists the services in a host's report, to attach to its request. Returns an empty list if the cluster has a coordinator,
+    /// which reads the reports itself and checks the permissions of their senders.
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,

@@ -1,4 +1,4 @@
-//! Removal of what a host holds once it is forgotten or revoked: turns, registrations, drains and the reboot lock.
+//! Evicts a forgotten or revoked host: removes its rollout turns, hook registrations, drains and reboot lock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,26 +16,30 @@ use crate::fleet::rollout::{Cause, Change, DrainOrder, Request, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
 
-/// The interval at which the leader looks for what hosts must not hold.
+/// The interval at which the leader looks for leftover records of revoked hosts and of clients.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Service {
-    /// Removes all that the host with this name or machine id holds. Returns whether it held anything.
+    /// Removes the records and the reboot lock of the host with this name or machine id. Returns whether it had any.
     pub(crate) async fn evict(&self, name: &str, view: &View) -> Result<bool, RecordError> {
         if self.is_member_name(name) && self.hosts().get(name).is_some() {
             return self.evict_namesake(name, view).await.map(|()| true);
         }
+
         let had_records = self.forget_records(name).await?;
-        let is_own =
-            |one: &RebootHolder| one.machine_id == name || view.name_holder(one) == Some(name);
+        let is_own = |holder: &RebootHolder| {
+            holder.machine_id == name || view.name_holder(holder) == Some(name)
+        };
         Ok(self.free_reboot_lock(is_own).await? || had_records)
     }
 
-    /// Ends the reboot of a worker that has the name of a member. All other records are the member's.
+    /// Evicts a worker that shares its name with a member. Only the worker's reboot ends, because the other records under
+    /// that name belong to the member.
     async fn evict_namesake(&self, name: &str, view: &View) -> Result<(), RecordError> {
-        let has_name = |one: &RebootHolder| one.host.as_deref() == Some(name);
-        self.free_reboot_lock(|one| one.is_worker && has_name(one))
+        let has_name = |holder: &RebootHolder| holder.host.as_deref() == Some(name);
+        self.free_reboot_lock(|holder| holder.is_worker && has_name(holder))
             .await?;
+
         if !self.list_reboot_holders(view).iter().any(has_name) {
             let end = DrainOrder {
                 cause: Cause::Reboot,
@@ -49,8 +53,10 @@ impl Service {
         Ok(())
     }
 
-    /// Evicts, while this member leads, what a revocation has missed: it may have been interrupted, have passed a host's last
-    /// request, or have been made by 0.2.0, where clients registered too. Ends at once without managed TLS.
+    /// Periodically removes leftover records while this member is the leader. Returns immediately without managed TLS.
+    ///
+    /// Records are left over if a revocation was interrupted, raced with the host's last request, or was made by 0.2.0. That
+    /// release also registered clients in rollouts.
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {
@@ -58,6 +64,7 @@ impl Service {
             if self.applied().raft_status.role != Role::Leader {
                 continue;
             }
+
             match self.sweep().await {
                 Err(RecordError::Unavailable(_)) => {}
                 Err(error) if failures.is_new(&error.to_string()) => {
@@ -77,16 +84,17 @@ impl Service {
 
         for group in records.list_rollouts() {
             let hooks = records.list_hooks(group);
-            if records
+            let is_halted_only_by_clients = records
                 .find_halting_host(group)
                 .is_some_and(|host| is_bystander(&store, host))
                 && hooks
                     .iter()
-                    .all(|(host, hook)| !hook.has_failed || is_bystander(&store, host))
-            {
+                    .all(|(host, hook)| !hook.has_failed || is_bystander(&store, host));
+            if is_halted_only_by_clients {
                 let group = group.clone();
                 changes.push(Change::Resume { group, seen });
             }
+
             for (host, _) in hooks {
                 if is_revoked(&store, host) {
                     revoked.insert(host.clone());
@@ -114,15 +122,17 @@ impl Service {
         for change in &changes {
             self.change_records(change).await?;
         }
-        // Only a worker's name in the lock is that of its enrolment.
-        let is_barred = |one: &RebootHolder| {
-            one.is_worker
-                && one
+
+        // Match only workers, because other lock holders are not listed under an enrolled name.
+        let is_revoked_worker = |holder: &RebootHolder| {
+            holder.is_worker
+                && holder
                     .host
                     .as_ref()
                     .is_some_and(|name| is_revoked(&store, name))
         };
-        let has_freed_lock = self.free_reboot_lock(is_barred).await?;
+        let has_freed_lock = self.free_reboot_lock(is_revoked_worker).await?;
+
         if has_freed_lock || !changes.is_empty() {
             info!(
                 records = changes.len(),

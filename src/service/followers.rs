@@ -1,4 +1,4 @@
-//! The followers of an announcement: the state hooks, such as a balancer's, that must apply its changes.
+//! Tracks the followers of a service announcement: the state hooks, such as a load balancer's, that watch its key.
 
 use std::time::Duration;
 
@@ -16,27 +16,27 @@ use crate::fleet::rollout::state::FollowerName;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest wait of one request, which stays below the timeouts of clients and proxies.
+/// How long one request may wait for followers. It is below the timeouts of clients and proxies.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
-/// The longest delay by a member that does not send its reports.
+/// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The largest number of followers in a response.
 const PENDING_MAX: usize = 100;
 
-/// A follower whose report counts.
+/// A state hook that watches announced keys, taken from a trusted host report.
 pub(super) struct Follower {
     pub(super) name: FollowerName,
     facts: FollowerFacts,
-    /// Whether it is up to date, at least for the keys that it may read.
+    /// Whether the hook reports that it is up to date with the keys that it may read.
     is_idle: bool,
-    /// The identity of its host.
+    /// The identity of the host that reported the hook.
     sender: Principal,
 }
 
 impl Follower {
-    /// Returns whether it watches a key, and may read it.
+    /// Returns whether this follower watches `key` and has permission to read it.
     pub(super) fn follows(&self, store: &Store, api: Api, key: &str) -> bool {
         self.facts.watches(api, key) && may_use_key(store, &self.sender, Permission::Read, api, key)
     }
@@ -62,10 +62,11 @@ impl Service {
         let deadline = Instant::now() + WAIT_MAX;
         let mut changes = reports.subscribe();
 
-        // The other members announce changed reports, but such a notice can be lost.
+        // Fetch the other members' reports, because their change notifications can be lost.
         let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
 
-        // A follower confirms only the events that it sees, whereas the query may have the index of a later read.
+        // Wait for the index of the key's last change. `query.index` may be later, and a follower never reaches an index
+        // for which it sees no event.
         let store = self.applied().store.clone();
         let changed_at = store.find_last_change(query.api, &query.key, query.index);
 
@@ -98,13 +99,13 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // A change that has left the history is so old that an idle follower has applied it.
+        // If the change is too old to be in the history, assume that idle followers have applied it.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
 
         if heard.is_silent() {
-            // After an outage of this member, a host may be silent only because nobody was listening.
+            // Mark the result as incomplete if this member was down recently, because it may just have missed the heartbeats.
             lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
             continue;
         }
@@ -128,7 +129,7 @@ fn find_progress(
     }
 }
 
-/// Lists the wanted followers in a report, if its sender may read their keys.
+/// Lists the followers in a report that match `is_wanted` and whose keys the report's sender may read.
 pub(super) fn list_followers(
     store: &Store,
     sender: &Principal,
@@ -142,7 +143,8 @@ pub(super) fn list_followers(
             continue;
         };
 
-        // An operator drains a broken balancer so that it blocks nothing. A working one may still carry traffic.
+        // Skip a failing follower on a drained host, so that draining a broken load balancer unblocks other hosts. Keep a
+        // working follower, because it may still carry traffic.
         let is_excused = facts.is_failing && !store.records().own(&report.name).drains.is_empty();
         let may_read = |key: &String| may_follow(store, sender, facts.api, key);
         if is_excused || !facts.keys.iter().all(may_read) {

@@ -1,4 +1,4 @@
-//! The prefixes from which hosts take hooks, according to their reports, and the callers that should not be able to write them.
+//! Lists the key prefixes from which hosts load hook definitions, and whether guests or workers can write to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::membership::reports::Reports;
 use crate::store::Store;
 
 impl Service {
-    /// Returns the prefixes of hooks that the caller may read.
+    /// Returns each prefix of hook definitions that the caller may read, with the hosts that load hooks from it.
     pub(crate) fn list_hook_groups(&self, caller: &Principal, reports: &Reports) -> Vec<HookGroup> {
         let store = self.applied().store.clone();
         let rules = store.access();
@@ -30,7 +30,7 @@ impl Service {
             let may_write = |role: &str| rules.may_write_within(store.grants(), role, api, &prefix);
             groups.push(HookGroup {
                 trusts_caller: store.can_prove(caller),
-                // In v3, a caller without a user has no role at all.
+                // Check the guest role only for v2, because an anonymous v3 caller has no role.
                 is_open_to_guests: !rules.enabled || api == Api::V2 && may_write(GUEST),
                 worker_roles: roles
                     .iter()
@@ -54,11 +54,11 @@ fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<
         let Some(source) = report.items.find_hook_source() else {
             continue;
         };
-        if store
+        let is_revoked = store
             .hosts()
             .get(&report.name)
-            .is_some_and(|host| host.is_revoked)
-        {
+            .is_some_and(|host| host.is_revoked);
+        if is_revoked {
             continue;
         }
 
@@ -68,6 +68,7 @@ fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<
         } else {
             source.fault
         };
+
         let hooks = report.items.hooks.iter();
         let local = hooks.filter(|hook| hook.source.is_none() && hook.hooks_from.is_none());
         let local_hooks = Vec::from_iter(local.map(|hook| hook.name.clone()));

@@ -25,28 +25,28 @@ use crate::net::managed::MemberTls;
 use crate::net::tls;
 use crate::store::codec::encode_host_change;
 
-/// The time for which the leader must have heard nothing from a host before another key gets its name.
+/// How long a host must be silent, as seen by the leader, before a different key may enrol under its name.
 pub(super) const SILENCE: Duration = Duration::from_secs(60);
 
 /// The interval at which a follower passes check-ins on to the leader.
 const RELAY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The rate at which a member writes new keys to the log.
+/// The rate limit for new enrolments at one member.
 const ENROLMENTS: Rate = Rate {
     burst: 500,
     interval: Duration::from_millis(100),
 };
 
-/// The rate at which it writes the changes of one enrolled key, so that no host can use up that of the others.
+/// The rate limit for updates to an enrolled key's record. It applies per key, so that no host can starve the others.
 const UPDATES: Rate = Rate {
     burst: 16,
     interval: Duration::from_secs(10),
 };
 
-/// The longest time between the loss of a key's rights and the end of its connections. Its requests fail at once.
+/// The maximum delay between a key losing its rights and its connections being closed. Its requests fail immediately.
 const CLOSE_DELAY: Duration = Duration::from_millis(200);
 
-/// The longest wait for an enrolment that another member has just committed.
+/// How long this member waits to apply an enrolment that another member has just committed.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of managed TLS that is not replicated.
@@ -55,29 +55,30 @@ pub(super) struct Registrar {
     pub(super) uses: Uses,
     pub(super) administration: Administration,
     activity: Mutex<Activity>,
-    /// The counts of withdrawals and of replaced secrets, whether access control is on, and the expired keys: at a change,
-    /// connections are checked again.
+    /// A value whose change makes open connections recheck their rights. It holds the number of withdrawals, the number of
+    /// secret replacements, whether access control is on, and the expired keys.
     epoch: watch::Sender<(u64, u64, bool, Vec<KeyId>)>,
 }
 
-/// The recent requests of hosts.
+/// The hosts' last check-ins and rate limiter state.
 #[derive(Default)]
 struct Activity {
-    /// The last check-in of each key, here or at a follower of this member, or the first request for its name.
+    /// When each key last checked in, here or through a follower. For a key that has not checked in, the time at which
+    /// another key first requested its name.
     heard: BTreeMap<KeyId, Instant>,
-    /// The time at which a whole burst is allowed again: for each enrolled key, and for all new ones together.
-    rested: BTreeMap<Option<KeyId>, Instant>,
+    /// When each rate limiter allows a full burst again. Each enrolled key has its own entry; new enrolments share `None`.
+    refilled_at: BTreeMap<Option<KeyId>, Instant>,
 }
 
-/// A rate limit: a burst, and then one in each interval.
+/// A token bucket rate limit: up to `burst` operations at once, refilled by one per `interval`.
 struct Rate {
     burst: u32,
     interval: Duration,
 }
 
-/// A worker's request to be enrolled, or to stay so.
+/// A worker's enrolment or check-in request.
 pub(crate) struct Application {
-    /// The key that it has proved in the handshake.
+    /// The key with which the worker authenticated in the TLS handshake.
     pub(crate) key: KeyId,
     pub(crate) name: String,
     pub(crate) token: Option<String>,
@@ -165,41 +166,46 @@ impl Registrar {
 }
 
 impl Activity {
-    /// Returns whether this member, which has led for `led`, has heard nothing from a key for [`SILENCE`].
-    fn is_silent(&mut self, key: KeyId, led: Duration, now: Instant) -> bool {
-        // A host that another member has just enrolled is not known here yet.
+    /// Returns whether `key` has been silent for [`SILENCE`]. Only the time since this member became the leader counts.
+    fn is_silent(&mut self, key: KeyId, time_as_leader: Duration, now: Instant) -> bool {
+        // Start the timer now for an unknown key, because another member may have just enrolled the host.
         let heard = *self.heard.entry(key).or_insert(now);
-        now.duration_since(heard).min(led) >= SILENCE
+        now.duration_since(heard).min(time_as_leader) >= SILENCE
     }
 
-    /// Counts a change of an enrolled key, or else a new key, unless it would exceed the rate.
+    /// Returns whether the rate limit allows another update of the `enrolled` key, and if so counts it. `None` stands for a
+    /// new enrolment.
     fn take_turn(&mut self, enrolled: Option<KeyId>, now: Instant) -> bool {
-        let Rate { burst, interval } = enrolled.map_or(ENROLMENTS, |_| UPDATES);
-        let rested = self.rested.entry(enrolled).or_insert(now);
-        let next = now.max(*rested) + interval;
+        let Rate { burst, interval } = if enrolled.is_some() {
+            UPDATES
+        } else {
+            ENROLMENTS
+        };
+        let refilled_at = self.refilled_at.entry(enrolled).or_insert(now);
+        let next = now.max(*refilled_at) + interval;
         let is_allowed = next - now <= burst * interval;
         if is_allowed {
-            *rested = next;
+            *refilled_at = next;
         }
         is_allowed
     }
 }
 
 impl Service {
-    /// Returns the hosts as this member has applied them.
+    /// Returns the enrolled hosts from this member's local store.
     pub(crate) fn hosts(&self) -> Hosts {
         self.applied().store.hosts().clone()
     }
 
-    /// Returns whether the rights with which a host connected have not been withdrawn.
+    /// Returns whether the identity with which the caller connected is still valid.
     pub(crate) fn admits(&self, caller: &Principal) -> bool {
         self.applied().store.hosts().admits(caller)
     }
 
-    /// Returns the CAs of this member, the current one first; none without managed TLS.
+    /// Returns this member's CA keys, with the current CA first. The list is empty without managed TLS.
     pub(crate) fn cas(&self) -> Vec<P256Key> {
         self.registrar()
-            .map(|own| own.tls.cas())
+            .map(|registrar| registrar.tls.cas())
             .unwrap_or_default()
     }
 
@@ -210,17 +216,20 @@ impl Service {
         if host.is_expired(unix_time()) {
             return Err(HostError::Expired(name.to_owned()));
         }
+
         let enrolment = &host.enrolment;
         if !self.has_access_control() {
             return Err(HostError::Unprotected);
         }
-        if !self.cas().iter().any(|ca| enrolment.cas.contains(&ca.id())) {
+        let has_current_ca = self.cas().iter().any(|ca| enrolment.cas.contains(&ca.id()));
+        if !has_current_ca {
             return Err(HostError::LacksCa(name.to_owned()));
         }
         Ok((name.to_owned(), enrolment.clone()))
     }
 
-    /// Waits until the connections of a host must end. `is_admitted` is asked after each change of the hosts or the secrets.
+    /// Waits until `is_admitted` returns false, so that a host's connection can be closed. It is re-evaluated whenever a host
+    /// loses its rights or the secrets change.
     pub(crate) async fn wait_for_withdrawal(&self, is_admitted: impl Fn(&Self) -> bool) {
         let Ok(registrar) = self.registrar() else {
             return;
@@ -229,7 +238,8 @@ impl Service {
         while is_admitted(self) && epoch.changed().await.is_ok() {}
     }
 
-    /// Wakes [`Service::wait_for_withdrawal`] after each withdrawal, expiry and change of the secrets. Ends at once without managed TLS.
+    /// Wakes [`Service::wait_for_withdrawal`] whenever a host loses its rights, a key expires or the secrets change. Returns
+    /// immediately without managed TLS.
     pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             let hosts = self.hosts();
@@ -243,62 +253,74 @@ impl Service {
                     .map(|(_, host)| host.enrolment.identity.key)
                     .collect(),
             );
+
             if *registrar.epoch.borrow() != epoch {
                 registrar.epoch.send_replace(epoch);
                 let mut activity = registrar.activity();
                 activity.heard.retain(|key, _| hosts.find(*key).is_ok());
                 let now = Instant::now();
-                activity.rested.retain(|_, rested| *rested > now);
+                activity
+                    .refilled_at
+                    .retain(|_, refilled_at| *refilled_at > now);
             }
+
             drop(hosts);
             tokio::time::sleep(CLOSE_DELAY).await;
         }
     }
 
-    /// Passes check-ins on to the leader, since a worker may reach only this member. Ends at once without managed TLS.
+    /// Relays check-ins to the leader, because a worker may reach only this member. Returns immediately without managed TLS.
     pub(crate) async fn relay_check_ins(self: Arc<Self>) {
         let mut since = Instant::now();
         while let Ok(registrar) = self.registrar() {
             tokio::time::sleep(RELAY_INTERVAL).await;
+
             let since = std::mem::replace(&mut since, Instant::now());
             let keys: Vec<_> = (registrar.activity().heard.iter())
-                .filter_map(|(key, heard)| (*heard >= since).then_some(*key))
+                .filter(|(_, heard)| **heard >= since)
+                .map(|(key, _)| *key)
                 .collect();
             for keys in keys.chunks(KEYS_MAX) {
-                // After a failure, the next check-ins follow in a few seconds.
+                // Ignore a failure, because the hosts check in again within seconds.
                 let request = Presence::Heard(keys.to_vec());
                 let _ = registrar.administration.send_presence(&request).await;
             }
         }
     }
 
-    /// Handles a request about hosts, as the leader. Returns whether it asks for a host that is silent.
+    /// Records relayed check-ins or answers a silence query, on the leader. Returns true only if the queried host is silent.
     pub(crate) fn handle_presence(&self, request: &Presence) -> bool {
-        let (led, now) = (self.find_time_as_leader(), Instant::now());
-        // A former leader would pass these keys on as check-ins.
-        let Some(registrar) = self.registrar.as_ref().filter(|_| !led.is_zero()) else {
+        let time_as_leader = self.find_time_as_leader();
+        let now = Instant::now();
+
+        // Ignore the request unless this member leads, because a former leader would relay the keys as fresh check-ins.
+        if time_as_leader.is_zero() {
+            return false;
+        }
+        let Some(registrar) = &self.registrar else {
             return false;
         };
+
         let mut activity = registrar.activity();
         match request {
             Presence::Heard(keys) => {
                 activity.heard.extend(keys.iter().map(|key| (*key, now)));
                 false
             }
-            Presence::IsSilent(key) => activity.is_silent(*key, led, now),
+            Presence::IsSilent(key) => activity.is_silent(*key, time_as_leader, now),
         }
     }
 
     /// Returns whether the leader confirms that the host with this key is silent.
     async fn is_silent(&self, key: KeyId) -> Result<bool, HostError> {
         let request = Presence::IsSilent(key);
-        let asked = self.registrar()?.administration.send_presence(&request);
-        let response = asked.await.map_err(|_| Refused::NoLeader)?;
+        let sending = self.registrar()?.administration.send_presence(&request);
+        let response = sending.await.map_err(|_| Refused::NoLeader)?;
         Ok(response.unwrap_or_else(|| self.handle_presence(&request)))
     }
 
-    /// Enrols a worker, or notes that an enrolled host is alive. Such a host needs no valid token; if it has a new one that
-    /// would be refused, the reason is returned.
+    /// Enrols a worker, or records that an enrolled host is alive. An enrolled host needs no valid join token. If it sends a
+    /// new token that would be refused, the check-in succeeds with `Some(reason)`.
     pub(crate) async fn check_in(
         &self,
         application: &Application,
@@ -310,8 +332,11 @@ impl Service {
             cas,
             ..
         } = application;
+
         let known = match self.find_applicant(application) {
-            Ok((own, _)) if own != *name => return Err(HostRefusal::OtherName(own).into()),
+            Ok((enrolled_name, _)) if enrolled_name != *name => {
+                return Err(HostRefusal::OtherName(enrolled_name).into());
+            }
             Ok((_, known)) => known,
             Err(HostError::LacksCa(_) | HostError::Refused(HostRefusal::UnknownKey))
                 if token.is_some() =>
@@ -319,28 +344,32 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // It is alive, and keeps its name.
+                // Record the check-in despite the refusal, so that a live host does not lose its name.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
                 return Err(error);
             }
         };
+
         self.registrar()?.note_check_in(*key);
         if known.cas != *cas {
             self.take_turn(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
         }
+
         if let Some(Ok(claims)) = token.as_deref().map(|text| self.verify_join_token(text)) {
             self.record_later_token(*key, claims).await?;
         }
+
         let checked = token
             .as_deref()
             .map(|text| self.check_new_token(text, &known));
         Ok(checked.and_then(Result::err))
     }
 
-    /// Records a new token of an enrolled worker, whatever its role: it could enrol the name again.
+    /// Records a new join token that an enrolled worker presents. The token's role does not matter, because any token would
+    /// let the worker enrol again.
     async fn record_later_token(&self, key: KeyId, claims: Claims) -> Result<(), HostError> {
         let Claims {
             id,
@@ -352,6 +381,7 @@ impl Service {
         if is_known || !self.has_key_details() {
             return Ok(());
         }
+
         self.take_turn(Some(key))?;
         let validity = Some(TokenValidity {
             ca: ca.id(),
@@ -361,9 +391,12 @@ impl Service {
         self.commit(&change).await
     }
 
-    /// Finds the host of a check-in. Its record may be from a backup of earlier secrets, and lack a CA that it was given.
+    /// Finds the enrolment of a host that checks in. If the record lacks a current CA, as after restoring a backup from before
+    /// a secret rotation, an endorsement from such a CA is accepted instead.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
-        let (key, tls) = (application.key, &self.registrar()?.tls);
+        let key = application.key;
+        let tls = &self.registrar()?.tls;
+
         let found = self.find_host(key);
         if let Err(HostError::LacksCa(_)) = found
             && let Ok((name, known)) = self.hosts().find(key)
@@ -376,18 +409,19 @@ impl Service {
         found
     }
 
-    /// Returns the proofs that the host with this key is given the CAs of this member.
+    /// Returns endorsements with which the host with this key can later prove that it received this member's CAs.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
-            .map(|own| own.tls.endorse(key))
+            .map(|registrar| registrar.tls.endorse(key))
             .unwrap_or_default()
     }
 
-    /// Checks the token of an enrolled host, unless it is the one that enrolled it.
+    /// Validates a join token that an enrolled host presents. The token with which the host enrolled always passes.
     fn check_new_token(&self, text: &str, known: &Enrolment) -> Result<(), HostError> {
         if Some(JoinToken::parse(text)?.claims.id) == known.token {
             return Ok(());
         }
+
         let Claims { id, role, .. } = self.verify_join_token(text)?;
         if self.hosts().revoked_tokens.contains(&id) {
             Err(HostRefusal::RevokedToken(id).into())
@@ -412,8 +446,10 @@ impl Service {
             ca,
             expiry,
         } = self.verify_join_token(token.as_deref().unwrap_or_default())?;
-        // It also confirms that this member still leads, if it believes so.
+
+        // Wait for a read barrier, so that the host records are current and a deposed leader cannot proceed.
         self.barrier().await?;
+
         let holder = self
             .hosts()
             .get(name)
@@ -436,10 +472,12 @@ impl Service {
                 ..Terms::default()
             }),
         };
+
         self.try_change(&change)?;
         if !self.has_access_control() {
             return Err(HostError::Unprotected);
         }
+
         let reports = &self.registrar()?.administration.reports;
         reports.wait_for_standbys().await;
         self.check_name_is_free(reports, name).await?;
@@ -448,6 +486,7 @@ impl Service {
         {
             return Err(HostError::NameInUse(name.clone()));
         }
+
         self.take_turn(holder.filter(|holder| holder == key))?;
         self.commit(&change).await?;
         info!(name, token = %id, is_reinstalled = replaces.is_some(), "host enrolled");
@@ -463,6 +502,7 @@ impl Service {
         if !self.has_key_details() {
             return Err(HostError::RevocationNotKept(name.to_owned()));
         }
+
         for id in host.tokens() {
             if let TokenState::Valid | TokenState::Unknown = self.rate_token(&hosts, id) {
                 return Err(HostError::ValidToken(name.to_owned(), id));
@@ -471,7 +511,7 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether a token still enrols hosts at this member, or why not.
+    /// Returns whether a join token is valid at this member, or else why it is not.
     pub(crate) fn rate_token(&self, hosts: &Hosts, id: ShortId) -> TokenState {
         let cas = self.cas();
         match hosts.used_tokens.get(&id).and_then(|used| used.validity) {
@@ -485,19 +525,19 @@ impl Service {
         }
     }
 
-    /// Returns whether the cluster version has the dates, lifetimes and final revocation of keys.
+    /// Returns whether the cluster version supports timestamps, expiry and permanent revocation for enrolled keys.
     pub(super) fn has_key_details(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V5
     }
 
-    /// Commits a change, unless it is refused in this member's state.
+    /// Validates a host change against the local store, and then commits it.
     pub(crate) async fn change_hosts(&self, change: &HostChange) -> Result<(), HostError> {
         self.try_change(change)?;
         self.commit(change).await
     }
 
-    /// Applies a change to a clone of the store. That gives a typed refusal, and keeps the command from a cluster whose version
-    /// is too low for it.
+    /// Dry-runs a change on a clone of the store. This yields a typed error, and keeps the command out of the log if the
+    /// cluster version is too low for it.
     fn try_change(&self, change: &HostChange) -> Result<(), HostRefusal> {
         let mut trial = self.applied().store.clone();
         trial.change_hosts(change)
@@ -517,7 +557,9 @@ impl Service {
         if !self.registrar()?.tls.verifies(&token) {
             return Err(HostError::ForeignToken);
         }
-        let (claims, now) = (token.claims, unix_time());
+
+        let claims = token.claims;
+        let now = unix_time();
         if claims.expiry.is_some_and(|expiry| expiry <= now) {
             return Err(HostError::ExpiredToken(claims.id));
         }
@@ -527,7 +569,7 @@ impl Service {
         Ok(claims)
     }
 
-    /// Returns for how long this member has led; zero if it does not.
+    /// Returns how long this member has been the leader, or zero if it is not the leader.
     fn find_time_as_leader(&self) -> Duration {
         let applied = self.applied();
         match applied.raft_status.role {
@@ -544,7 +586,11 @@ impl Service {
             .registrar()?
             .activity()
             .take_turn(enrolled, Instant::now());
-        is_allowed.then_some(()).ok_or(HostError::TooFast)
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(HostError::TooFast)
+        }
     }
 
     pub(super) fn registrar(&self) -> Result<&Registrar, HostRefusal> {

@@ -1,4 +1,5 @@
-//! The last use of enrolled keys. A key is in use while it has a connection, so that a watch counts and a request costs nothing.
+//! Tracks when each enrolled key was last used. A key counts as in use while it has an open connection, which covers long
+//! watches and adds no cost per request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,21 +8,22 @@ use std::time::Duration;
 use super::{Service, unix_time};
 use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
 
-/// The shortest time between two log entries of a member.
+/// The minimum interval between the log entries in which a member records key usage.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The seconds for which one recorded use stands. They are aligned to the clock, so that all connected keys share an entry.
+/// The resolution of recorded last-use times, in seconds. Periods are aligned to the wall clock, so that one log entry
+/// updates all connected keys.
 const CLIENT_PERIOD: u64 = 60;
 const WORKER_PERIOD: u64 = 3600;
 
-/// The keys that have connected to this member.
+/// The last use of each enrolled key that has connected to this member.
 #[derive(Default)]
 pub(super) struct Uses(Mutex<BTreeMap<KeyId, Use>>);
 
 #[derive(Default)]
 struct Use {
     time: u64,
-    /// Shared with each open connection.
+    /// A counter of open connections: each holds a clone of this `Arc`.
     connections: Arc<()>,
 }
 
@@ -33,7 +35,7 @@ impl Uses {
         used.connections.clone()
     }
 
-    /// Returns the uses in a later period than the recorded one, and drops the keys that no host has.
+    /// Returns the keys whose last use falls in a later period than the recorded use. Forgets keys that belong to no host.
     fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
         let mut unrecorded = Vec::new();
         self.lock().retain(|key, used| {
@@ -41,19 +43,23 @@ impl Uses {
             if is_open {
                 used.time = now;
             }
+
             let Some(host) = hosts.find_holder(*key) else {
-                // It may have been enrolled after `hosts` was read.
+                // Keep an unknown key that is in use now, because it may have been enrolled after `hosts` was read.
                 return used.time >= now;
             };
-            let period = host
-                .enrolment
-                .token
-                .map_or(CLIENT_PERIOD, |_| WORKER_PERIOD);
-            if host
+
+            let is_worker = host.enrolment.token.is_some();
+            let period = if is_worker {
+                WORKER_PERIOD
+            } else {
+                CLIENT_PERIOD
+            };
+            let is_in_new_period = host
                 .details
                 .last_used
-                .is_none_or(|last| last / period < used.time / period)
-            {
+                .is_none_or(|last| last / period < used.time / period);
+            if is_in_new_period {
                 unrecorded.push((*key, used.time));
             }
             true
@@ -72,24 +78,25 @@ impl Service {
         Some(self.registrar().ok()?.uses.open(key, unix_time()))
     }
 
-    /// Returns the last use of a host's key: the recorded one, or a later one at this member.
+    /// Returns when a host's key was last used, including uses at this member that are not yet replicated.
     pub(crate) fn find_last_use(&self, host: &Host) -> Option<u64> {
         let key = &host.enrolment.identity.key;
-        let own = self
+        let local_use = self
             .registrar()
             .ok()
-            .and_then(|own| Some(own.uses.lock().get(key)?.time));
-        own.max(host.details.last_used)
+            .and_then(|registrar| Some(registrar.uses.lock().get(key)?.time));
+        local_use.max(host.details.last_used)
     }
 
-    /// Writes the uses at this member to the log. Ends at once without managed TLS.
+    /// Periodically replicates the key uses that this member has seen. Returns immediately without managed TLS.
     pub(crate) async fn record_uses(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             tokio::time::sleep(INTERVAL).await;
+
             let now = unix_time();
             let uses = registrar.uses.collect_unrecorded(&self.hosts(), now);
             if !uses.is_empty() && self.has_key_details() {
-                // After a failure, they are still unrecorded in the next round.
+                // Ignore a failure, because the next round collects the same uses again.
                 let _ = self.change_hosts(&HostChange::RecordUse(uses)).await;
             }
         }

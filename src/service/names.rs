@@ -1,4 +1,4 @@
-//! One name, one host: who may enrol under a name, and which of the daemons that share one may act in a rollout.
+//! Keeps host names unique: decides who may enrol under a name, and fences off cloned daemons that share a name in a rollout.
 
 use std::time::Duration;
 
@@ -11,17 +11,17 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest silence of a holder that delays a step which takes no service down. A very late request of the holder makes its
-/// successor look like a copy.
+/// The maximum time that a turn's previous holder must be silent before a step that takes no service down may proceed.
+/// The cap is needed because a very late request from that holder makes its successor look like a clone.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The allowance for a late grant, and for the difference between the clocks of two members.
+/// The tolerance when comparing a daemon's uptime with the age of a turn. It covers delayed grants and clock skew.
 const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The host that a request comes from.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
-    /// None for a member, which has no copies; for a client; and for a daemon of 0.2.0.
+    /// The daemon process that sent the request. `None` for members, which cannot have clones, clients and 0.2.0 daemons.
     pub(crate) instance: Option<Instance>,
 }
 
@@ -38,7 +38,7 @@ impl Service {
         Some(peer_address(&member.peer_url).ok()?.host)
     }
 
-    /// Returns whether a name is that of a member or an enrolled host, which a proxy cannot just claim.
+    /// Returns whether `name` belongs to a member or an enrolled host. An unauthenticated proxy cannot claim such a name.
     pub(crate) fn is_proved_name(&self, name: &str) -> bool {
         self.is_member_name(name) || self.hosts().get(name).is_some()
     }
@@ -59,9 +59,10 @@ impl Service {
     }
 }
 
-/// Returns the verdict for a step that must have no effect, since another daemon under the same name may be in its turn.
+/// Fences off a rollout step if another daemon with the same host name may hold the turn. Returns the verdict to send
+/// instead of applying the step, or `None` if the step may proceed.
 ///
-/// The result holds until the step is applied: a turn that is granted meanwhile outdates the step.
+/// The check cannot race with a new grant, because any turn granted in the meantime makes the step outdated.
 pub(super) async fn fence_copies(
     store: &Store,
     reports: &Reports,
@@ -87,10 +88,10 @@ pub(super) async fn fence_copies(
         | RolloutStep::Leave => None,
     };
 
-    let is_untied =
+    let is_instance_unknown =
         host.instance.is_none() || hook.is_some_and(|hook| hook.has_turn && hook.holder.is_none());
     let is_working_copy = condition == Some(Condition::Working) && reports.is_contested(name);
-    if is_untied && is_working_copy {
+    if is_instance_unknown && is_working_copy {
         return Err(Refusal::Copied(name.clone()));
     }
 
@@ -101,17 +102,18 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Its disk has had the turn, whenever its daemon started.
+        // Require no silence, because the unfinished change on the sender's disk shows that it held the turn.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
-    // If all copies have restarted, the holder's command may still run.
+
+    // Make a known clone wait even if the holder is gone, because the holder's command may have outlived its daemon.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // Where copies are known to exist, silence proves nothing, so only the hook that had the turn may end it.
+    // If clones exist, let only the hook that held the turn end it, because the silent holder may be another machine.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
@@ -123,7 +125,7 @@ pub(super) async fn fence_copies(
 
 /// Returns the verdict that makes a hook repeat its step later.
 fn wait_for_namesake(name: &str, step: &RolloutStep) -> Verdict {
-    // A hook pauses before it repeats an outdated report, and expects an obstacle only when it asks.
+    // Use `Outdated` for steps other than `Ask`: hooks expect `Wait` only when asking, and retry outdated steps after a pause.
     if matches!(step, RolloutStep::Ask { .. }) {
         Verdict::Wait(Obstacle::Busy {
             host: name.to_owned(),
@@ -144,8 +146,8 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this uptime was already running when its name got the turn. Unlike the reports, that
-/// time survives a restart of all members.
+/// Returns whether a daemon with this uptime was already running when the turn was granted to `name`. The grant time is
+/// replicated, so unlike the reports it survives a restart of all members.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {

@@ -19,14 +19,14 @@ use crate::fleet::rollout::{Group, to_service_keys};
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The reports that may influence a decision.
+/// The trusted host reports, as input for a coordinator decision.
 pub(super) struct ObservedFleet {
     pub(super) hosts: BTreeMap<String, ObservedHost>,
     failing_followers: Vec<Follower>,
     store: Store,
 }
 
-/// Returns what this member knows now, without asking the other members.
+/// Builds the coordinator's observations from the reports at this member, without contacting other members.
 pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
     let mut hosts = BTreeMap::new();
     let mut failing_followers = Vec::new();
@@ -56,7 +56,8 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
     }
 }
 
-/// Returns the state hooks in all reports. One from an unproven sender can fail a wait, but cannot cause an undo.
+/// Returns the state hooks in all reports. A hook from an unauthenticated sender can make a wait for a change fail, but
+/// cannot trigger an undo.
 pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let mut observed = HookReports {
         is_incomplete: reports.may_lack_hosts(store),
@@ -100,7 +101,7 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                 });
 
         let host = ReportedHooks {
-            // After an outage of this member, a host may be silent only because nobody was listening.
+            // Disregard silence if this member was down recently, because it may just have missed the heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
             hooks: hooks.collect(),
             source,
@@ -113,13 +114,13 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
 }
 
 impl ObservedFleet {
-    /// Returns a failing follower of an announced key, which is in the form of `to_service_keys`.
+    /// Returns a failing hook that watches the service key `key`, which must be normalized by `to_service_keys`.
     pub(super) fn find_failing_follower(&self, key: &str) -> Option<FollowerName> {
         if self.failing_followers.is_empty() {
             return None;
         }
 
-        // That form has lost the keyspace and the leading slash, so try each spelling that the store has.
+        // Try each spelling that exists in the store, because normalization drops the keyspace and the leading slash.
         let absolute = format!("/{key}");
         let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
         let follower = spellings
@@ -143,7 +144,7 @@ impl ObservedFleet {
     }
 }
 
-/// Returns the key of each hook that comes from one.
+/// Maps hook names to the keys that hold their definitions. Hooks defined in local files are left out.
 pub(super) fn list_hook_keys(hooks: &[Item]) -> BTreeMap<String, String> {
     let keys = hooks.iter().filter_map(|hook| {
         let label = hook.source.as_deref()?;
@@ -162,13 +163,13 @@ fn list_stopped_hooks(hooks: &[Item]) -> Vec<String> {
         .collect()
 }
 
-/// Returns one announcer for each key that the sender may write.
+/// Returns the reported services whose keys the sender may write, with one entry per key.
 fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<ObservedService> {
     let may_write = |item: &&Item| {
         let permits = |api| may_use_key(store, sender, Permission::Write, api, item.key_or_name());
         match item.api {
             Some(api) => permits(api),
-            // An announcer of 0.2.0 does not name its keyspace.
+            // Try both keyspaces, because a 0.2.0 announcer does not report which it uses.
             None => permits(Api::V2) || permits(Api::V3),
         }
     };
@@ -176,19 +177,19 @@ fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<Ob
     select_announcers(items.iter().filter(may_write))
 }
 
-/// Returns the announcer that speaks for each key. Two overlap while one replaces the other.
+/// Selects the best-ranked announcer for each key. A key has two announcers while one replaces the other.
 fn select_announcers<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<ObservedService> {
     let mut items = Vec::from_iter(items);
     items.sort_by_key(|item| rank(item));
 
-    // The sort is stable, so the best announcer of each key comes first and is kept.
+    // Use a stable sort, so that the best announcer of each key stays first and survives the deduplication.
     let mut services = Vec::from_iter(items.into_iter().filter_map(to_service));
     services.sort_by(|left, right| left.key.cmp(&right.key));
     services.dedup_by(|later, first| later.key == first.key);
     services
 }
 
-/// Orders the announcers of one key: those that run come first, and among them the healthiest.
+/// Returns an announcer's sort key: running announcers come first, and among them the healthiest.
 fn rank(item: &Item) -> (bool, u8) {
     let is_ending = matches!(item.state.as_str(), STOPPING | NOT_RUNNING);
     let order = match to_state(item) {
@@ -204,10 +205,12 @@ fn rank(item: &Item) -> (bool, u8) {
     (is_ending, order)
 }
 
-/// Translates an announcer. Returns none if no listing can show its key, because it would always seem to be down.
+/// Converts an announcer's report to an observation. Returns `None` if directory listings cannot show its key, because
+/// the service would always appear to be down.
 fn to_service(item: &Item) -> Option<ObservedService> {
     let key = to_service_keys(&[&[item.key_or_name().to_owned()]]).pop()?;
     let (_, name) = key.rsplit_once('/')?;
+
     let is_listable = match item.api.unwrap_or_default() {
         Api::V2 => !name.starts_with('_'),
         Api::V3 => item.key_or_name().ends_with(&key),

@@ -1,4 +1,4 @@
-//! The progress and the outcome of changes, as far as a caller may see them.
+//! Reports the rollout progress and outcome of key changes, filtered by the caller's permissions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +20,10 @@ use crate::fleet::rollout::{
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The version of the programs from which the report of a host tells the progress of its state hooks.
+/// The first release (major, minor) whose host reports include the progress of state hooks.
 const FIRST_VERSION_WITH_PROGRESS: [u32; 2] = [0, 4];
 
-/// The sources of the response to one query.
+/// The inputs needed to answer one progress query.
 struct Survey<'a> {
     store: &'a Store,
     state: &'a FleetState,
@@ -33,7 +33,8 @@ struct Survey<'a> {
 }
 
 impl Service {
-    /// Returns the hooks and the outcome of a change or, without one, the hooks of some prefixes. Linearizable.
+    /// Returns the outcome and per-hook progress of `query.change`. If the query names no change, returns the progress of the
+    /// hooks that watch `query.prefixes`. The read is linearizable.
     pub(crate) async fn read_progress(
         &self,
         caller: &Principal,
@@ -46,11 +47,12 @@ impl Service {
             .table()
             .ok_or(RecordError::NoCoordinator)?
             .state();
-        if !query
+
+        let may_read_prefixes = query
             .prefixes
             .iter()
-            .all(|prefix| may_follow(&store, caller, query.api, prefix))
-        {
+            .all(|prefix| may_follow(&store, caller, query.api, prefix));
+        if !may_read_prefixes {
             return Err(RecordError::Denied);
         }
 
@@ -78,14 +80,17 @@ impl Service {
         Ok(progress)
     }
 
-    /// Adds the possible causes to the active halts of a listing.
+    /// Annotates each active halt in `overview` with the changes that may have caused it.
     pub(crate) fn add_suspects(&self, reports: &Reports, overview: &mut Overview) {
         let store = self.applied().store.clone();
         let has_halt = overview
             .rollouts
             .iter()
             .any(|rollout| rollout.halt.is_some());
-        let (Some(table), true) = (store.records().table(), has_halt) else {
+        if !has_halt {
+            return;
+        }
+        let Some(table) = store.records().table() else {
             return;
         };
 
@@ -116,7 +121,7 @@ impl Survey<'_> {
             };
             hide_redundant_loads(&mut progress.hooks);
 
-            // Count the hooks that the change has removed, so that their keys do not seem to be forgotten.
+            // Include the hooks that the change has removed, so that their keys are not reported as unwatched.
             let removed = progress.hooks.iter().filter(|hook| {
                 self.fleet
                     .find(&hook.group, &hook.host)
@@ -131,6 +136,7 @@ impl Survey<'_> {
         } else if self.awaits_leader(change, &scopes) {
             progress.outcome = Some(ChangeOutcome::InProgress);
         }
+
         progress
             .hooks
             .extend(self.list_unchecked(|scope| change.is_watched_by(scope)));
@@ -222,8 +228,8 @@ impl Survey<'_> {
         scopes
     }
 
-    /// Lists the selected hooks of earlier releases that take part in no rollout. Their reports do not even tell whether they
-    /// are state hooks.
+    /// Lists the selected hooks whose progress is unknown: they run on releases before 0.4 and take part in no rollout. Their
+    /// reports do not even say whether they are state hooks.
     fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
         let mut unchecked = Vec::new();
 
@@ -270,7 +276,7 @@ impl Survey<'_> {
     }
 }
 
-/// Returns a change if the caller may read one of its keys, as in the history.
+/// Looks up a change by id. As in the history API, the caller must be able to read at least one of its keys.
 fn find_readable_change(
     store: &Store,
     caller: &Principal,
@@ -311,7 +317,7 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes the successful loads whose hook has a result of its own.
+/// Removes the results that only say that a hook's definition was loaded, if the hook itself also has a result.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

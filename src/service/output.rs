@@ -1,7 +1,7 @@
-//! The output of failed steps: keeping it out of the log, and showing it to those who may read it.
+//! Keeps the command output of failed rollout steps out of the Raft log, and shows it to authorized callers.
 //!
-//! A hook sends its output with the step, so that it is known as soon as the halt is. Its host's report has a copy, which
-//! outlasts a restart of the members. A hook without `rollout` has only that copy.
+//! A hook sends its output with the step, so that the output is available as soon as the rollout halts. The host's report
+//! has a copy, which survives a restart of the members. A hook without `rollout` has only that copy.
 
 use futures_util::future::join_all;
 
@@ -16,7 +16,7 @@ use crate::store::Store;
 const JOURNAL_WITHHELD: &str =
     "-- without access control, the journal is shown only with `show-output: readers` --";
 
-/// Moves the output from a step into the memory of this member.
+/// Removes the command output from a step request. A failed step's output is kept in this member's memory.
 pub(super) fn divert_output(
     store: &Store,
     caller: &Principal,
@@ -28,6 +28,7 @@ pub(super) fn divert_output(
     let Some(hook) = &mut request.hook else {
         return;
     };
+
     let text_of_older_agent = std::mem::take(&mut hook.output);
     let mut output = match hook.step_output.take() {
         Some(output) => output,
@@ -46,7 +47,7 @@ pub(super) fn divert_output(
 }
 
 impl Service {
-    /// Adds the output to the halts of a listing that is already redacted for the caller.
+    /// Adds the failed step's output to each halt in `overview`, which must already be redacted for the caller.
     pub(crate) async fn add_outputs(
         &self,
         caller: &Principal,
@@ -75,8 +76,8 @@ impl Service {
         let store = self.applied().store.clone();
         let is_root = may_read_drains(&store, caller);
 
-        let mut all = reports.list_heard().into_iter();
-        let Some(heard) = all.find(|heard| heard.report.name == host) else {
+        let mut heard_reports = reports.list_heard().into_iter();
+        let Some(heard) = heard_reports.find(|heard| heard.report.name == host) else {
             return Vec::new();
         };
 
@@ -120,7 +121,7 @@ async fn add_output(
         return;
     }
 
-    // The redaction has removed the state unless the caller may read all keys of the hook.
+    // Withhold the output if the state was redacted, because the caller then cannot read every key of the hook.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -143,9 +144,9 @@ async fn add_output(
     }
 }
 
-/// Returns the lines of the step followed by those of the journal, or none if there are none.
+/// Returns the step's output followed by the journal excerpt, or `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // Without access control every caller counts as root, so the hook must agree to publish a service's log.
+    // Without access control, show the journal only if the hook opts in, because every caller then counts as root.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -160,15 +161,15 @@ fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
     }
 }
 
-/// Returns the output of a halt from the report of its host.
+/// Looks up the output of a halt's failed step in the failing host's report.
 fn find_reported(
     store: &Store,
     reports: &Reports,
     group: &Group,
     halt: &ListedHalt,
 ) -> Option<StepOutput> {
-    let mut all = reports.list_heard().into_iter();
-    let heard = all.find(|heard| heard.report.name == halt.host)?;
+    let mut heard_reports = reports.list_heard().into_iter();
+    let heard = heard_reports.find(|heard| heard.report.name == halt.host)?;
     if halt.is_proven && identify_sender(store, &heard).is_none() {
         return None;
     }
@@ -177,7 +178,8 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // Any local user can send an unproven step, and leave out the hook's keys that it may not read.
+    // Show an unproven step's output only to root: any local user could have sent the step, omitting the keys that
+    // the user may not read.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -1,4 +1,4 @@
-//! Passwords: hashing is slow on purpose, so a verified password is cached for a while.
+//! Password hashing and verification. Hashing is deliberately slow, so successful verifications are cached briefly.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -14,49 +14,49 @@ use tokio::sync::{AcquireError, OnceCell, Semaphore};
 
 use crate::access::User;
 
-/// The number of concurrent hashes: each takes 19 MiB and some 20 ms of CPU time.
+/// The maximum number of concurrent hash computations. Each takes 19 MiB and about 20 ms of CPU time.
 const HASHES_MAX: usize = 2;
 
-/// The timeout for getting a permit.
+/// How long a request may wait for a hashing permit.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The time for which a verified password stays cached after its last use.
 const CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// A hash that no password has. It is verified for a name without a user, so that the response time does not tell
-/// which names exist.
+/// A dummy hash that matches no password. Logins of unknown users are verified against it, so that the response time
+/// does not reveal which users exist.
 const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyB0aGlz$\
                       AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
-/// Too many passwords are waiting to be hashed.
+/// The error returned when too many passwords are waiting to be hashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Busy;
 
-/// Hashes and verifies passwords.
+/// A password hasher and verifier, with a concurrency limit and a cache.
 pub(crate) struct Passwords {
     permits: Arc<Semaphore>,
     /// One permit per address, so one client cannot starve others.
     permits_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
     /// The verifications in progress.
     running: Mutex<HashMap<Login, Weak<Verification>>>,
-    /// By user.
+    /// The cache of verified passwords, by user name.
     verified: Mutex<HashMap<String, Verified>>,
     /// Secret keys of this process, for [`Passwords::digest`].
     keys: [RandomState; 2],
 }
 
-/// A user's name, its password number, and the digest of the password that was sent.
+/// A login attempt: the user name, the user's password version, and the digest of the submitted password.
 type Login = (String, Option<u64>, [u64; 2]);
 
-/// The result that all simultaneous requests with the same [`Login`] share.
+/// The result shared by concurrent requests with the same [`Login`].
 type Verification = OnceCell<Result<bool, Busy>>;
 
-/// A password that was verified.
+/// A cache entry for a successfully verified password.
 struct Verified {
     digest: [u64; 2],
-    /// The user's password number at that time.
+    /// The user's password version at the time of verification.
     number: u64,
-    /// When it was last used.
+    /// When this cache entry was last used.
     used: Instant,
 }
 
@@ -73,7 +73,7 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// Hash a new password with a random salt.
+    /// Hashes a new password with a random salt.
     ///
     /// # Errors
     ///
@@ -84,11 +84,13 @@ impl Passwords {
             let hash = Argon2::default().hash_password(password.as_bytes(), &salt);
             hash.map(|hash| hash.to_string())
         };
-        // It fails only for parameters that are not valid, and with the default ones for a password above 4 GiB.
+
+        // Map a hashing error to `Busy` too, because with the default parameters only a password above 4 GiB causes one.
         self.run_limited(None, hash).await?.map_err(|_| Busy)
     }
 
-    /// Whether this is the password of the user called `name`; false without a user. A client at `address` shows it.
+    /// Returns whether `password` is correct for the user `name`, or false if `user` is `None`. `address` is the client's
+    /// IP address, for the per-address concurrency limit.
     ///
     /// # Errors
     ///
@@ -105,12 +107,14 @@ impl Passwords {
         if is_cached() {
             return Ok(true);
         }
-        let verification = self.join((
+
+        let verification = self.join_verification((
             name.to_owned(),
             user.map(|user| user.password_number),
             digest,
         ));
-        // Another verification may have ended in between.
+
+        // Check the cache again, because another verification may have finished in the meantime.
         let verify = || async move {
             Ok(is_cached() || self.verify_hash(name, user, password, address).await?)
         };
@@ -118,20 +122,21 @@ impl Passwords {
     }
 
     /// Returns the running verification of a login, or a new one.
-    fn join(&self, login: Login) -> Arc<Verification> {
+    fn join_verification(&self, login: Login) -> Arc<Verification> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = running.get(&login).and_then(Weak::upgrade);
-        found
-            .filter(|found| !found.initialized())
-            .unwrap_or_else(|| {
-                let new = Arc::default();
-                running.retain(|_, other| other.strong_count() > 0);
-                running.insert(login, Arc::downgrade(&new));
-                new
-            })
+        if let Some(verification) = running.get(&login).and_then(Weak::upgrade)
+            && !verification.initialized()
+        {
+            return verification;
+        }
+
+        let verification: Arc<Verification> = Arc::default();
+        running.retain(|_, other| other.strong_count() > 0);
+        running.insert(login, Arc::downgrade(&verification));
+        verification
     }
 
-    /// Computes the hash, and caches a success.
+    /// Verifies a password against the user's stored hash, and caches the result if it matches.
     async fn verify_hash(
         &self,
         name: &str,
@@ -142,34 +147,40 @@ impl Passwords {
         let digest = self.digest(&password);
         let hash = user.map_or(NOBODY, |user| &user.password).to_owned();
         let verify = move || {
-            // That of a user who came from etcd.
+            // Accept bcrypt hashes too, because users imported from etcd have them.
             if hash.starts_with("$2") {
                 return bcrypt::verify(&password, &hash).unwrap_or(false);
             }
+
             let hash = PasswordHash::new(&hash);
             let verified =
                 hash.and_then(|hash| Argon2::default().verify_password(password.as_bytes(), &hash));
             verified.is_ok()
         };
+
         let is_valid = self.run_limited(address, verify).await?;
-        let Some(user) = user.filter(|_| is_valid) else {
+        if !is_valid {
+            return Ok(false);
+        }
+        let Some(user) = user else {
             return Ok(false);
         };
+
         let verified = Verified {
             digest,
             number: user.password_number,
             used: Instant::now(),
         };
-        let mut all = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, other| other.used.elapsed() < CACHE_TTL);
-        all.insert(name.to_owned(), verified);
+        let mut entries = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        entries.retain(|_, other| other.used.elapsed() < CACHE_TTL);
+        entries.insert(name.to_owned(), verified);
         Ok(true)
     }
 
-    /// Whether the password was verified, and has not changed since.
+    /// Returns whether this password was verified recently and has not changed since. A hit refreshes the cache entry.
     fn is_cached(&self, name: &str, user: &User, digest: [u64; 2]) -> bool {
-        let mut all = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
-        let verified = all.get_mut(name).filter(|verified| {
+        let mut entries = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let verified = entries.get_mut(name).filter(|verified| {
             verified.digest == digest
                 && verified.number == user.password_number
                 && verified.used.elapsed() < CACHE_TTL
@@ -177,33 +188,35 @@ impl Passwords {
         let Some(verified) = verified else {
             return false;
         };
-        // Clients that are active do not wait behind others that guess passwords.
+
+        // Extend the entry's lifetime, so that active clients do not queue behind clients that are guessing passwords.
         verified.used = Instant::now();
         true
     }
 
-    /// 128 bits that cannot be predicted without the keys.
+    /// Returns a keyed 128-bit digest of a password, which is unpredictable without this process's secret keys.
     fn digest(&self, password: &str) -> [u64; 2] {
         self.keys.each_ref().map(|key| key.hash_one(password))
     }
 
-    /// Runs slow work on another thread, once it has the permits.
+    /// Runs `work` on a blocking thread, after acquiring the per-address permit and a global permit.
     async fn run_limited<T: Send + 'static>(
         &self,
         address: Option<IpAddr>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Busy> {
-        let own = address.map(|address| self.permits_of(address));
+        let address_permits = address.map(|address| self.permits_of(address));
         let permit = async {
-            let own = match own {
-                Some(own) => Some(own.acquire_owned().await?),
+            let address_permit = match address_permits {
+                Some(permits) => Some(permits.acquire_owned().await?),
                 None => None,
             };
-            Ok::<_, AcquireError>((own, self.permits.clone().acquire_owned().await?))
+            Ok::<_, AcquireError>((address_permit, self.permits.clone().acquire_owned().await?))
         };
         let permit = tokio::time::timeout(WAIT_MAX, permit).await;
         let permit = permit.map_err(|_| Busy)?.map_err(|_| Busy)?;
-        // The permit is kept by the thread: the request may be dropped before the work is done.
+
+        // Move the permit to the thread, because the request may be dropped before the work is done.
         let work = move || {
             let _permit = permit;
             work()
@@ -212,12 +225,17 @@ impl Passwords {
     }
 
     fn permits_of(&self, address: IpAddr) -> Arc<Semaphore> {
-        let all = &self.permits_of_addresses;
-        let mut all = all.lock().unwrap_or_else(PoisonError::into_inner);
-        // Those that nobody uses any more.
-        all.retain(|_, permits| Arc::strong_count(permits) > 1);
-        let own = all.entry(address);
-        own.or_insert_with(|| Arc::new(Semaphore::new(1))).clone()
+        let mut by_address = self
+            .permits_of_addresses
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        // Drop unused semaphores, so that the map does not grow with every client address.
+        by_address.retain(|_, permits| Arc::strong_count(permits) > 1);
+
+        by_address
+            .entry(address)
+            .or_insert_with(|| Arc::new(Semaphore::new(1)))
+            .clone()
     }
 }
 

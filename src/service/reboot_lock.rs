@@ -1,4 +1,4 @@
-//! The reboot lock at a member: its holders in all of locksmith's groups, and the removal of a holder.
+//! Lists and removes the holders of the reboot lock, across all locksmith groups.
 
 use super::record_error::RecordError;
 use super::{Scope, Service, ServiceError};
@@ -9,10 +9,10 @@ use crate::fleet::rollout::semaphore::{DIRECTORY, Note, Semaphore};
 use crate::store::transaction::{Comparison, Operation, Test};
 use crate::store::{Command, Content, NodeView, Outcome, Path, Store, Transaction};
 
-/// The number of times that a lock is written while others change it too.
+/// The maximum number of compare-and-swap conflicts when removing lock holders.
 const ATTEMPTS_MAX: usize = 20;
 
-/// The lock of one group, at one moment.
+/// A snapshot of one group's reboot lock.
 struct Lock {
     node: NodeView,
     semaphore: Semaphore,
@@ -20,7 +20,7 @@ struct Lock {
 }
 
 impl Service {
-    /// Lists the holders as this member has applied them, with the names that `view` has for those of locksmith.
+    /// Lists the reboot lock's holders from the local store. `view` supplies host names for holders that use locksmith.
     pub(crate) fn list_reboot_holders(&self, view: &View) -> Vec<RebootHolder> {
         let store = self.applied().store.clone();
         let holders = read_locks(&store).flat_map(|lock| lock.holders);
@@ -31,18 +31,21 @@ impl Service {
         named.collect()
     }
 
-    /// Removes the holders that `is_meant` selects. Returns whether there were any.
+    /// Removes the holders that `is_selected` selects. Returns whether there were any.
     pub(super) async fn free_reboot_lock(
         &self,
-        is_meant: impl Fn(&RebootHolder) -> bool,
+        is_selected: impl Fn(&RebootHolder) -> bool,
     ) -> Result<bool, RecordError> {
-        let (mut was_held, mut conflicts) = (false, 0);
+        let mut was_held = false;
+        let mut conflicts = 0;
+
         while conflicts < ATTEMPTS_MAX {
             let store = self.applied().store.clone();
-            let Some(release) = read_locks(&store).find_map(|lock| lock.into_release(&is_meant))
+            let Some(release) = read_locks(&store).find_map(|lock| lock.into_release(&is_selected))
             else {
                 return Ok(was_held);
             };
+
             was_held = true;
             match self
                 .write(
@@ -63,6 +66,7 @@ impl Service {
                 Err(error) => return Err(RecordError::RebootLock(error.to_string())),
             }
         }
+
         Err(RecordError::RebootLock(
             "other hosts keep changing it".to_owned(),
         ))
@@ -70,13 +74,14 @@ impl Service {
 }
 
 impl Lock {
-    /// Reads a lock. Nobody holds one whose value is not valid, and `etcdctl reboot` reports that.
+    /// Reads a group's lock. Returns `None` if it is missing or invalid; `etcdctl reboot` reports an invalid value.
     fn read(store: &Store, group: Option<String>) -> Option<Self> {
         let branch = group
             .as_ref()
             .map_or_else(String::new, |name| format!("/groups/{name}"));
         let node = read_node(store, &format!("{DIRECTORY}{branch}/semaphore"))?;
         let semaphore = Semaphore::parse(node.value.as_deref()?)?;
+
         let holders = semaphore.holders().iter().map(|id| {
             let note = read_node(store, &Note::key(id)).and_then(|node| Note::parse(&node.value?));
             RebootHolder {
@@ -86,6 +91,7 @@ impl Lock {
                 group: group.clone(),
             }
         });
+
         Some(Self {
             holders: holders.collect(),
             node,
@@ -93,25 +99,30 @@ impl Lock {
         })
     }
 
-    /// Returns the transaction that removes the first selected holder, unless the lock has changed.
-    fn into_release(mut self, is_meant: impl Fn(&RebootHolder) -> bool) -> Option<Command> {
-        let holder = self.holders.into_iter().find(is_meant)?;
+    /// Returns a compare-and-swap transaction that removes the first selected holder, if there is one.
+    fn into_release(mut self, is_selected: impl Fn(&RebootHolder) -> bool) -> Option<Command> {
+        let holder = self.holders.into_iter().find(is_selected)?;
         self.semaphore.remove(&holder.machine_id);
         let mut then = vec![Operation::Set {
             path: self.node.path.clone(),
             content: Content::Value(self.semaphore.to_json().into()),
             ttl: None,
         }];
-        // Any writer of the lock chooses an id, which must not lead to another key.
+
+        // Require the path to end in the machine id, because any writer of the lock could craft an id that names another key.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
         let note = note.filter(|path| path.name() == holder.machine_id);
-        if let (Some(path), Some(_), None) = (note, holder.host, holder.group) {
+        if let Some(path) = note
+            && holder.host.is_some()
+            && holder.group.is_none()
+        {
             then.push(Operation::Delete {
                 path,
                 directory: false,
                 recursive: false,
             });
         }
+
         Some(Command::Transaction(Transaction {
             compare: vec![Comparison {
                 path: self.node.path,
@@ -128,7 +139,7 @@ pub(super) fn holds_reboot_lock(store: &Store, host: &str) -> bool {
     holders.any(|holder| holder.host.as_deref() == Some(host))
 }
 
-/// Reads all locks. That of the default group is last, since a holder's note is removed with it.
+/// Reads every group's lock. The default group comes last, because releasing it also deletes the holder's host name.
 fn read_locks(store: &Store) -> impl Iterator<Item = Lock> {
     let directory = store.peek(&format!("{DIRECTORY}/groups"));
     let groups = directory.map(|found| found.with_hidden(true).listing(false, store.clock()).nodes);

@@ -3,7 +3,7 @@
 use crate::consensus::Refused;
 use crate::fleet::rollout::Refusal;
 
-/// The failure of an operation on the records.
+/// The failure of an operation on the rollout and drain records.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("permission denied")]
@@ -20,7 +20,7 @@ pub(crate) enum RecordError {
     /// The state of the fleet does not allow the request.
     #[error("{0}")]
     Conflict(String),
-    /// The same, but the sender should keep trying.
+    /// The request cannot be granted yet, and the sender should retry.
     #[error("{0}")]
     Postponed(String),
     #[error("cannot free the reboot lock: {0}; repeat the command")]

@@ -1,5 +1,5 @@
-//! Rollouts and drains. The callers of [`Service::change_records`] for an operator need
-//! `Need::ChangeCluster`, which is checked when they are identified.
+//! Reads and changes the replicated records of rollouts and drains. An operator needs `Need::ChangeCluster` for
+//! [`Service::change_records`]; the request handler checks that when it identifies the caller.
 
 use std::time::Duration;
 
@@ -23,16 +23,17 @@ use crate::membership::reports::Reports;
 use crate::store::Store;
 use crate::store::codec::encode_record_change;
 
-/// The longest time between the loss of the leader and the response to those who wait for a change of the drains.
+/// How often a wait for drain changes checks whether the leader has been lost.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Service {
-    /// Returns the rollouts whose keys the caller may read, and for root the drains. Linearizable.
+    /// Returns the rollouts whose keys the caller may read. Root also gets the drains. The read is linearizable.
     pub(crate) async fn list_records(&self, caller: &Principal) -> Result<Overview, RecordError> {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Returns also the rollouts that overlap some prefixes, after asking the hosts of some to confirm their files.
+    /// Lists records like [`Service::list_records`], including the rollouts that overlap `query.prefixes`. First asks the
+    /// hosts of the rollouts in `query.probe` to confirm their files.
     pub(crate) async fn query_records(
         &self,
         caller: &Principal,
@@ -45,6 +46,7 @@ impl Service {
         if query.probe.is_empty() {
             return Ok(overview);
         }
+
         for rollout in overview.rollouts {
             if query.probe.contains(&rollout.group) {
                 self.change_records(&Change::Probe(rollout.group)).await?;
@@ -57,7 +59,7 @@ impl Service {
         ))
     }
 
-    /// Returns the records of a host. Linearizable.
+    /// Returns a host's records, using a linearizable read.
     pub(crate) async fn read_own_records(&self, host: &str) -> Result<OwnRecords, RecordError> {
         let store = self.read_latest().await?;
         Ok(OwnRecords {
@@ -66,21 +68,25 @@ impl Service {
         })
     }
 
-    /// Returns the drains of a host, with the reasons only for root. Linearizable.
+    /// Returns a host's drains, using a linearizable read. Only root sees their reasons.
     pub(crate) async fn read_drains(
         &self,
         caller: &Principal,
         host: &str,
     ) -> Result<HostDrains, RecordError> {
         let store = self.read_latest().await?;
-        let mut own = HostDrains::from(store.records().own(host));
+        let mut host_drains = HostDrains::from(store.records().own(host));
         if !may_read_drains(&store, caller) {
-            own.drains.iter_mut().for_each(|drain| drain.reason.clear());
+            host_drains
+                .drains
+                .iter_mut()
+                .for_each(|drain| drain.reason.clear());
         }
-        Ok(own)
+        Ok(host_drains)
     }
 
-    /// Prepares [`Service::wait_for_drains`]. It needs a quorum only if this member is behind the revision `after`.
+    /// Catches up with the leader if this member's records are behind revision `after`; only then is a quorum needed. Call it
+    /// before [`Service::wait_for_drains`].
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
             self.barrier().await?;
@@ -88,24 +94,25 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Returns the records of a host once any drain has changed after a revision, or this member has no leader and so would
-    /// miss a change, or after `limit`.
+    /// Waits until any drain changes after revision `after`, and returns the host's records. Also returns after `limit`, or
+    /// if this member has no leader and could miss a change.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,
         after: u64,
         limit: Duration,
     ) -> OwnRecords {
-        // A revision that is too high is from before a restore.
+        // Also end the wait if `after` is ahead of the records, because it then predates a restore.
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
-            !(records.drain_revision().max(1)..=records.revision()).contains(&after)
-                || applied.raft_status.leader.is_none()
+            let unchanged_revisions = records.drain_revision().max(1)..=records.revision();
+            !unchanged_revisions.contains(&after) || applied.raft_status.leader.is_none()
         };
+
         if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
-                // Only the oldest waiter polls. A change that ends a later wait ends its wait too.
+                // Let only the oldest waiter poll, because any change that ends a later wait also ends the oldest wait.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
                 while !has_ended() {
@@ -117,6 +124,7 @@ impl Service {
             })
             .await;
         }
+
         let store = self.applied().store.clone();
         OwnRecords {
             has_rule: store.has_rule(),
@@ -124,7 +132,7 @@ impl Service {
         }
     }
 
-    /// Carries out a step of the caller's own host.
+    /// Authorizes and applies a rollout step from the caller's own host.
     pub(crate) async fn take_step(
         &self,
         caller: &Principal,
@@ -133,33 +141,39 @@ impl Service {
         HostStep { group, mut request }: HostStep,
     ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
-        let (mut keys, mut services) = (vec![group.key.clone()], Vec::new());
+
+        let mut keys = vec![group.key.clone()];
+        let mut services = Vec::new();
         if let Some(hook) = &mut request.hook {
             services = normalize(hook, &group);
             keys.extend_from_slice(&hook.keys);
         }
-        if !keys
+
+        let may_read_keys = keys
             .iter()
-            .all(|key| may_follow(&store, caller, group.api, key))
-        {
+            .all(|key| may_follow(&store, caller, group.api, key));
+        if !may_read_keys {
             return Err(RecordError::Denied);
         }
+
         let is_failure = matches!(request.step, RolloutStep::Failed { .. });
         if let Some(view) = request.step.view_mut() {
-            // A halt at an index in the future would cover all states until then.
+            // Clamp the index, because a halt at a future index would block every change up to that index.
             view.index = view.index.min(match group.api {
                 Api::V2 => store.index(),
                 Api::V3 => store.keyspace().revision().unsigned_abs(),
             });
-            if let Some(gap) = view.gap.take().filter(|_| !is_failure) {
-                let is_whole = |key: &str| {
+
+            let gap = view.gap.take();
+            if !is_failure && let Some(gap) = gap {
+                let is_fully_readable = |key: &str| {
                     keys.len() > 1
                         && gap != Gap::Stale
                         && may_read_all(&store, caller, (group.api, key), true)
                 };
-                for key in keys.iter().filter(|key| !is_whole(key)) {
+                for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // The host reports the gap of only one of its keys.
+                    // Check both kinds of permission gap, because the host reports the gap of only one of its keys.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -167,18 +181,23 @@ impl Service {
                 }
             }
         }
+
         if is_bystander(&store, &host.name) {
             return Ok(self
                 .bystanders
                 .take_step(&store, (group, host.name), request)?);
         }
+
         if !store.has_rule() {
-            (host.instance, request.hook) = (None, None);
+            host.instance = None;
+            request.hook = None;
         }
         if is_failure || matches!(request.step, RolloutStep::Ask { .. }) {
             services.extend(self.list_reported_services(reports, &host.name, false));
         }
-        let (has_rule, recursive) = (request.hook.is_some(), request.recursive);
+
+        let has_rule = request.hook.is_some();
+        let recursive = request.recursive;
         let fenced = fence_copies(&store, reports, &host, (&group, &request)).await?;
 
         // Keep command output out of the log, because it may contain secrets.
@@ -186,7 +205,7 @@ impl Service {
         let change = Change::Step {
             group: group.clone(),
             host: host.name.clone(),
-            instance: host.instance.map(|own| own.id),
+            instance: host.instance.map(|instance| instance.id),
             request,
             origin: store
                 .has_rule()
@@ -196,6 +215,7 @@ impl Service {
             Some(verdict) => Response::new(store.records().revision(), verdict),
             None => self.change_records(&change).await?,
         };
+
         if has_rule {
             let reads_all = keys
                 .iter()
@@ -207,7 +227,8 @@ impl Service {
         Ok(response)
     }
 
-    /// Adds the news for a hook or a reboot, with the last good state if the caller may read all keys.
+    /// Adds the queue status of a hook or reboot to `response`. Includes the last good state only if `reads_all` says that the
+    /// caller may read all of the hook's keys.
     pub(super) fn add_news(
         &self,
         response: &mut Response,
@@ -220,12 +241,14 @@ impl Service {
         let mut news = records
             .to_queue(&|below| store.list_announced(below))
             .news(host, group);
-        // The records may have changed since the verdict, and the host's next watch must report that.
+
+        // Take the queue position from the verdict, so that the host's next watch reports any change since that verdict.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
             news.place = QueuePlace::behind(obstacle);
         }
+
         if news.place == QueuePlace::Halted && reads_all {
             let good = group.and_then(|group| records.find_last_good(group, host));
             news.last_good = good.map(|view| View {
@@ -239,15 +262,17 @@ impl Service {
         response.news = Some(news);
     }
 
-    /// Ends all that a host holds up. Returns whether there was anything.
+    /// Releases everything with which a host blocks other hosts. Returns whether the records changed.
     pub(crate) async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
         let store = self.read_latest().await?;
-        let (host, seen) = (host.to_owned(), store.records().revision());
-        let change = Change::ReleaseHost { host, seen };
+        let change = Change::ReleaseHost {
+            host: host.to_owned(),
+            seen: store.records().revision(),
+        };
         Ok(self.commit_change(&change).await?.has_changed)
     }
 
-    /// Lets a host make the change or the reboot that it waits for, whatever that takes down.
+    /// Lets a waiting host apply its change or reboot now, even if that takes a service down.
     pub(crate) async fn override_wait(
         &self,
         host: &str,
@@ -264,7 +289,7 @@ impl Service {
         Ok(self.coordinate(&request).await?.response)
     }
 
-    /// Begins or ends the pause of a rollout.
+    /// Pauses or unpauses a rollout. The caller needs write access to the rollout's key.
     pub(crate) async fn set_pause(
         &self,
         caller: &Principal,
@@ -298,7 +323,7 @@ impl Service {
         self.applied().store.records().revision()
     }
 
-    /// Commits a change, after a barrier. One that has no effect does not reach the log.
+    /// Commits a change to the records. Call it after a read barrier. A change without effect is not written to the log.
     pub(crate) async fn change_records(&self, change: &Change) -> Result<Response, RecordError> {
         Ok(self.commit_change(change).await?.response)
     }
@@ -311,7 +336,8 @@ impl Service {
             .await
     }
 
-    /// Writes the change itself to the log. Returns none if the cluster has a coordinator, or has got one meanwhile.
+    /// Commits a change directly to the log, as clusters without a coordinator do. Returns `None` if the cluster has a
+    /// coordinator, or gains one during the write.
     async fn commit_legacy_change(
         &self,
         change: &Change,
@@ -335,7 +361,7 @@ impl Service {
         let verdict = match written.await?.result {
             Ok(_) => Verdict::Accepted,
             Err(_) if self.applied().store.has_coordinator() => return Ok(None),
-            // The next attempt finds the reason for a refusal without a write.
+            // Make the caller retry, because the next attempt's trial run finds the reason for the refusal without a write.
             Err(_) => Verdict::Outdated,
         };
         Ok(Some(Committed {
@@ -344,7 +370,7 @@ impl Service {
         }))
     }
 
-    /// Returns a clone of the store with all that is committed, if it has records.
+    /// Returns a snapshot of the store after a read barrier. Fails if the cluster version does not support rollout records.
     pub(super) async fn read_latest(&self) -> Result<Store, RecordError> {
         self.barrier().await?;
         let store = self.applied().store.clone();
@@ -361,7 +387,7 @@ pub(super) fn to_origin(store: &Store, caller: &Principal, services: &[String]) 
     }
 }
 
-/// Gives the facts of a hook the form that the log has, and takes its services.
+/// Normalizes a hook's key lists for the log. Removes the hook's services and returns them.
 fn normalize(hook: &mut HookFacts, group: &Group) -> Vec<String> {
     hook.keys.retain(|key| *key != group.key);
     hook.keys.sort();

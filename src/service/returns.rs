@@ -1,5 +1,5 @@
-//! The end of a host's time out after a drain or a reboot. The leader tells it from the reports and the reboot lock, so it
-//! needs no agent on that host. From cluster version 6 on, the coordinator does this.
+//! Detects when a host is back in service after a drain or reboot. The leader infers this from the reports and the reboot
+//! lock, so the host needs no agent. From cluster version 6 on, the coordinator does this instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,37 +14,44 @@ use crate::membership::reports::Reports;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The longest wait for the services of a host without the reboot lock: its reboot was called off, or released.
+/// How long to wait for a host's services once it no longer holds the reboot lock, as after a cancelled or released reboot.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
-    /// Records, while this member leads, the services of drained hosts and the return of the others. Ends at version 6.
+    /// Records the services of drained hosts, and marks hosts as back in service, while this member is the leader. Returns
+    /// once the cluster reaches version 6.
     pub(crate) async fn follow_returns(self: Arc<Self>, reports: Arc<Reports>) {
         let mut unlocked = BTreeMap::new();
         while !self.applied().store.has_coordinator() {
             tokio::time::sleep(INTERVAL).await;
+
             let store = {
                 let applied = self.applied();
                 let is_due = applied.raft_status.role == Role::Leader && applied.store.has_rule();
                 is_due.then(|| applied.store.clone())
             };
-            let (earlier, mut changes) = (std::mem::take(&mut unlocked), Vec::new());
+            let earlier = std::mem::take(&mut unlocked);
             let Some(store) = store else {
                 continue;
             };
             let Some(records) = store.records().legacy() else {
                 continue;
             };
+
+            let mut changes = Vec::new();
             for (host, _) in records.drains.keys() {
-                let (host, services) = (host.clone(), list_services(&reports, host, true));
+                let host = host.clone();
+                let services = list_services(&reports, &host, true);
                 changes.push(Change::NoteServices { host, services });
             }
+
             let mut has_gathered = false;
             for (host, absence) in &records.absences {
                 let is_reboot = absence.cause == Cause::Reboot;
                 if !records.can_return(host) || is_reboot && holds_reboot_lock(&store, host) {
                     continue;
                 }
+
                 let since = earlier
                     .get(&absence.revision)
                     .copied()
@@ -53,7 +60,9 @@ impl Service {
                 let is_over = absence.is_released
                     || absence.services.is_empty()
                     || is_reboot && since.elapsed() >= UNLOCKED_WAIT_MAX;
-                if !is_over && !std::mem::replace(&mut has_gathered, true) {
+
+                if !is_over && !has_gathered {
+                    has_gathered = true;
                     reports.gather().await;
                 }
                 if is_over || is_back(&reports, host) {
@@ -63,15 +72,16 @@ impl Service {
                     });
                 }
             }
+
             for change in &changes {
-                // The next round repeats it.
+                // Ignore a failure, because the next round retries the change.
                 let _ = self.change_records(change).await;
             }
         }
     }
 }
 
-/// Lists the keys of the announcers in a host's last report.
+/// Lists the service keys in a host's latest report.
 pub(super) fn list_services(reports: &Reports, host: &str, with_stopped: bool) -> Vec<String> {
     let items = reports.list_services(host).0.into_iter();
     let items = items.filter(|item| with_stopped || item.state != NOT_RUNNING);
@@ -80,7 +90,7 @@ pub(super) fn list_services(reports: &Reports, host: &str, with_stopped: bool) -
     )])
 }
 
-/// Returns whether each running announcer of a host has had its key for its stop delay.
+/// Returns whether the host's report is current, and each running service has been announced for at least its stop delay.
 fn is_back(reports: &Reports, host: &str) -> bool {
     let (items, is_current) = reports.list_services(host);
     let is_settled =

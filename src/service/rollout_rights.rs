@@ -12,13 +12,15 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts of which the caller may read a key, or one of `prefixes` that overlaps a key.
+/// Lists the rollouts visible to the caller. A rollout is visible if the caller may read one of its keys, or if it overlaps
+/// an entry of `prefixes` that the caller may read.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
     prefixes: &[(Api, String)],
 ) -> Overview {
     let mut overview = store.list_records();
+
     let readable = Vec::from_iter(
         prefixes
             .iter()
@@ -31,6 +33,7 @@ pub(super) fn list_visible(
             .any(|key| may_follow(store, caller, rollout.group.api, key))
             || readable.iter().any(|(_, prefix)| rollout.overlaps(prefix))
     });
+
     if !may_read_drains(store, caller) {
         overview.drains.clear();
         overview.out.clear();
@@ -46,26 +49,28 @@ pub(super) fn list_visible(
                 .collect(),
         );
 
-        // Only root may read the output that 0.3.0 has stored.
+        // Withhold the command output that 0.3.0 stored in the records, because only root may read it.
         for rollout in &mut overview.rollouts {
             for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
                 halt.is_output_withheld = halt.output.take().is_some();
             }
         }
 
-        for rollout in overview.rollouts.iter_mut().filter(|_| store.has_rule()) {
-            redact(store, caller, rollout);
+        if store.has_rule() {
+            for rollout in &mut overview.rollouts {
+                redact(store, caller, rollout);
+            }
         }
     }
     overview
 }
 
-/// Masks the keys of instances in some texts, unless the caller may read them. The last segment of a key can be an address,
-/// whereas the names of services and hosts are no secret to those who follow a rollout.
+/// Masks the service instance keys in `texts` that the caller may not read. Only the last segment is masked, because it can
+/// be an address. Service and host names are not secret from those who can see the rollout.
 pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
 
-    // Mask long keys first, because a key may begin with another.
+    // Mask long keys first, because one key may be a prefix of another.
     let hosts = store
         .records()
         .table()
@@ -90,7 +95,7 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
     }
 }
 
-/// Lists the texts of a rollout that can name an announcement.
+/// Lists the messages in a rollout that may contain a service instance's key.
 fn list_reasons(rollout: &mut ListedRollout) -> Vec<&mut String> {
     let halts = rollout.halt.iter_mut().chain(&mut rollout.ended_halt);
     let mut texts = Vec::from_iter(halts.map(|halt| &mut halt.reason));
@@ -111,19 +116,21 @@ fn list_reasons(rollout: &mut ListedRollout) -> Vec<&mut String> {
     texts
 }
 
-/// Removes digests unless the caller may read all keys that they come from: a digest confirms a guessed value.
+/// Removes each state digest unless the caller may read all keys that it covers, because a digest can confirm a guessed value.
 fn redact(store: &Store, caller: &Principal, listed: &mut ListedRollout) {
     let group = &listed.group;
     let hooks = store.records().list_hooks(group);
-    let is_hidden = |more: &[String], recursive| {
-        let mut keys = more.iter().chain([&group.key]);
+    let is_hidden = |extra_keys: &[String], recursive| {
+        let mut keys = extra_keys.iter().chain([&group.key]);
         !keys.all(|key| may_read_all(store, caller, (group.api, key), recursive))
     };
+
     for (host, (_, hook)) in listed.hosts.iter_mut().zip(hooks) {
         if !host.is_held() && is_hidden(hook.keys, hook.recursive) {
             host.state.clear();
         }
     }
+
     if is_hidden(&store.records().list_halt_keys(group), true) {
         for halt in listed.halt.iter_mut().chain(&mut listed.ended_halt) {
             halt.state.clear();
@@ -131,7 +138,7 @@ fn redact(store: &Store, caller: &Principal, listed: &mut ListedRollout) {
     }
 }
 
-/// Returns whether the caller may read all that a hook reads at a key.
+/// Returns whether the caller may read everything that a hook watching `key` reads: its value, and any watched keys below it.
 pub(super) fn may_read_all(
     store: &Store,
     caller: &Principal,
@@ -139,7 +146,7 @@ pub(super) fn may_read_all(
     recursive: bool,
 ) -> bool {
     let keyspace = store.keyspace();
-    let (may_read_key, has_value, has_more) = match api {
+    let (may_read_key, has_value, has_keys_below) = match api {
         Api::V2 => (
             Path::parse(key).is_ok_and(|key| may_read(store, caller, &key, Scope::Key)),
             store.peek(key).is_some_and(|node| !node.is_directory()),
@@ -152,14 +159,15 @@ pub(super) fn may_read_all(
             recursive && check_gap(store, api, key, Gap::Below).is_err(),
         ),
     };
-    (may_read_key || !has_value)
-        && (has_value && !has_more || may_read_below(store, caller, api, key))
+
+    let reads_only_value = has_value && !has_keys_below;
+    (may_read_key || !has_value) && (reads_only_value || may_read_below(store, caller, api, key))
 }
 
 fn may_read_below(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
     let below = format!("{}/", key.trim_end_matches('/'));
     match api {
-        // Only a pattern that ends with `*` can match this text.
+        // Test the literal path `<key>/*`, because only a wildcard grant for the whole directory matches it.
         Api::V2 => {
             store.hosts().admits(caller)
                 && (store.access()).allows(store.subject(caller), Need::Read, &format!("{below}*"))
@@ -170,7 +178,7 @@ fn may_read_below(store: &Store, caller: &Principal, api: Api, key: &str) -> boo
     }
 }
 
-/// Returns whether the caller may read or write one key.
+/// Returns whether the caller has `permission` for a single key.
 pub(super) fn may_use_key(
     store: &Store,
     caller: &Principal,
@@ -200,7 +208,7 @@ pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> boo
 
     may_write(&group.key)
         || match group.api {
-            // Only a pattern that ends with `*` can match this text.
+            // Test the literal path `<key>/*`, because only a wildcard grant for the whole directory matches it.
             Api::V2 => may_write(&format!("{below}*")),
             Api::V3 => store.rights(caller).is_ok_and(|rights| {
                 rights.permits(Permission::Write, &KeyRange::prefix(below.as_bytes()))
@@ -208,19 +216,20 @@ pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> boo
         }
 }
 
-/// Returns the identity whose rights a report has, or none if the report must not influence any decision.
+/// Returns the principal whose permissions apply to a report, or `None` if the report must not influence any decision.
 pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Principal> {
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // A member stores its own report. That stays valid after its removal, and shows that the host has become silent.
+    // Trust a member's report, because the member stored it itself. Do so even after the member's removal, so that the
+    // report can show that the host has gone silent.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // Members of all releases accept a report under an enrolled name only with that host's key. One that is known to be
-        // unproven is from before the enrolment.
+        // Distrust only a report marked as unproven, which predates the enrolment. Members of all releases require the host's
+        // key for a report under an enrolled name.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());
@@ -245,7 +254,8 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a host's keys may differ from those of the store for lack of a permission. Its view would pass for a later state, and end a halt.
+/// Fails if a missing permission may have hidden keys from a host. Its incomplete view would be mistaken for newer values,
+/// and end a halt.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));
@@ -258,6 +268,7 @@ pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<
     if !may_differ {
         return Ok(());
     }
+
     let grant = match api {
         Api::V2 => format!("{below}*"),
         Api::V3 => format!("the prefix {key}"),

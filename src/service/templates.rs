@@ -1,6 +1,7 @@
-//! The keys that hooks use as templates, according to their hosts.
+//! Lists the keys that hooks use as templates, as reported by their hosts.
 //!
-//! Every hook is in the report of its host. One with `rollout` also takes steps, which prove its user and outlast a restart.
+//! Every hook appears in its host's report. A hook with `rollout` also appears in the replicated records, which identify
+//! a trusted sender and survive a restart.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +17,10 @@ use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::rollout::StepTrust;
 use crate::store::{Path, Store};
 
-/// The size of the source keys in one step, in bytes.
+/// The maximum total size of the template keys in one rollout step, in bytes.
 const STEP_BYTES_MAX: usize = 4096;
 
-/// Drops the source keys that do not fit into a step. Refusing it would stop a hook with many templates.
+/// Truncates a list of template keys to `STEP_BYTES_MAX`. Refusing the step instead would stop hooks with many templates.
 pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
     let mut bytes = 0;
     labels.retain(|label| {
@@ -29,14 +30,15 @@ pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
 }
 
 impl Service {
-    /// Returns one use of each such key that the caller may read. With access control only proven hosts and root count, since a
-    /// claimed use blocks `etcdctl apply`.
+    /// Returns one use of each template key that the caller may read. With access control, only uses reported by authenticated
+    /// hosts or root count, because a false claim could block `etcdctl apply`.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,
         hosts: &[Host],
     ) -> Vec<TemplateUse> {
         let store = self.applied().store.clone();
+
         let mut uses = BTreeMap::new();
         for host in hosts
             .iter()
@@ -49,15 +51,17 @@ impl Service {
                 }
             }
         }
+
         for group in store.records().list_rollouts() {
-            for (host, own) in store.records().list_hooks(group) {
-                if !store.access().enabled || own.trust == StepTrust::Proven {
-                    for label in own.source_keys {
+            for (host, hook) in store.records().list_hooks(group) {
+                if !store.access().enabled || hook.trust == StepTrust::Proven {
+                    for label in hook.source_keys {
                         uses.entry(label.as_str()).or_insert((&group.hook, host));
                     }
                 }
             }
         }
+
         let uses = uses.into_iter().filter_map(|(label, (hook, host))| {
             let (api, key) = label
                 .strip_prefix("v3:")
@@ -80,7 +84,7 @@ impl Service {
         uses.collect()
     }
 
-    /// Returns the hooks with templates of which the caller may read a key. Only the same trusted hosts count.
+    /// Returns the hooks on trusted hosts that render templates. The caller must be able to read at least one of a hook's keys.
     pub(crate) fn list_rendering_hooks(
         &self,
         caller: &Principal,

@@ -1,4 +1,5 @@
-//! The watches of hooks and reboots. One task evaluates the queue for all, and responds only to those whose news differ.
+//! Long polls from hooks and reboots that wait for their turn. One task evaluates the queue for every watch, and responds
+//! only to the watches whose status has changed.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,29 +11,30 @@ use super::Service;
 use crate::fleet::rollout::{Obstacle, QueuePlace, TurnNews, TurnWatch};
 use crate::store::FleetQueue;
 
-/// The shortest time between two evaluations. Each costs in proportion to the hosts, so a burst of steps shares one.
+/// The minimum interval between queue evaluations. Their cost grows with the number of hosts, so bursts are batched.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
-/// The interval at which the queue is evaluated without a new revision, since announcements change none.
+/// The interval at which the queue is re-evaluated anyway, because service announcements do not change the records' revision.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time in which a waiter normally takes its turn. Telling the others earlier would wake all of them at each turn.
+/// How long to wait before telling blocked hosts that another host goes first. That host normally takes its turn sooner,
+/// so the delay avoids waking every waiter at each turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
 /// The interval at which a hook repeats its step while the records keep changing.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The open watches. Each has a request, so the limits of the port bound them.
+/// The open turn watches. Each belongs to a request, so the port's limits bound their number.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
-    all: Mutex<Vec<TurnWatcher>>,
+    watchers: Mutex<Vec<TurnWatcher>>,
     added: Notify,
 }
 
 struct TurnWatcher {
     host: String,
     watch: TurnWatch,
-    /// The waiter that goes first, and since when.
+    /// The waiter that is ahead of this watcher in the queue, and when it was first seen there.
     preceded: Option<(Obstacle, Instant)>,
     response: Option<oneshot::Sender<TurnNews>>,
 }
@@ -40,17 +42,17 @@ struct TurnWatcher {
 impl TurnWatchers {
     fn add(&self, host: String, watch: TurnWatch) -> oneshot::Receiver<TurnNews> {
         let (response, news) = oneshot::channel();
-        let mut all = self.lock();
+        let mut watchers = self.lock();
 
-        // Let a repeated request continue the watch that has timed out. Otherwise each idle hook would cause an evaluation
-        // of all others with each poll.
-        let lapsed = all
+        // Reuse the timed-out watch for a repeated request. Otherwise each poll by an idle hook would trigger an evaluation
+        // of every watch.
+        let lapsed = watchers
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
         if let Some(watcher) = lapsed {
             watcher.response = Some(response);
         } else {
-            all.push(TurnWatcher {
+            watchers.push(TurnWatcher {
                 host,
                 watch,
                 preceded: None,
@@ -62,12 +64,13 @@ impl TurnWatchers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<TurnWatcher>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.watchers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl TurnWatcher {
-    /// Returns whether this is the same watch, and has ended without news. It has missed none, since an evaluation removes it.
+    /// Returns whether a new request repeats this watch after it timed out. Such a watch has missed no update, because any
+    /// evaluation since then would have removed it.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -79,8 +82,11 @@ impl TurnWatcher {
     }
 
     fn update(&mut self, queue: &FleetQueue<'_>, now: Instant) {
-        let (group, known) = (self.watch.group.as_ref(), &self.watch.known);
-        let (mut news, earlier) = (queue.news(&self.host, group), self.preceded.take());
+        let group = self.watch.group.as_ref();
+        let known = &self.watch.known;
+        let mut news = queue.news(&self.host, group);
+        let earlier = self.preceded.take();
+
         if news.place == QueuePlace::Preceded
             && let Some(first) = queue.find_obstacle(&self.host, group)
         {
@@ -91,17 +97,21 @@ impl TurnWatcher {
             }
             self.preceded = Some((first, since));
         }
-        if let Some(response) = self.response.take_if(|_| news.differs_from(known)) {
-            // The client may have disconnected.
+
+        if news.differs_from(known)
+            && let Some(response) = self.response.take()
+        {
+            // Ignore a send error, which only means that the client has disconnected.
             let _ = response.send(news);
         }
     }
 }
 
 impl Service {
-    /// Returns the news for a hook or a reboot once they differ from the known ones, or those after `limit`.
+    /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns it. Returns the known status
+    /// after `limit`.
     ///
-    /// A long watch also ends once the hook's last step may have another result, so that an idle hook need not repeat it.
+    /// A long watch also ends when repeating the hook's last step could give a different result, so idle hooks need not poll.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -114,36 +124,38 @@ impl Service {
         tokio::select! {
             biased;
             news = timeout(limit, news) => news.ok().and_then(Result::ok).unwrap_or(known),
-            () = self.wait_for_other_terms(known.revision) => known,
+            () = self.wait_for_step_inputs_to_change(known.revision) => known,
         }
     }
 
-    /// Waits until the records have left a revision, the rules or the cluster version have changed, or there is no leader.
-    async fn wait_for_other_terms(&self, revision: u64) {
-        let read_terms = || {
+    /// Waits until the records are no longer at `revision`, access control or the cluster version changes, or the leader
+    /// is lost.
+    async fn wait_for_step_inputs_to_change(&self, revision: u64) {
+        let read_rules = || {
             let store = &self.applied().store;
             (store.access_hash(), store.version())
         };
-        let terms = read_terms();
+        let rules = read_rules();
 
         loop {
             sleep(STEP_INTERVAL).await;
             let has_leader = self.applied().raft_status.leader.is_some();
-            if !has_leader || self.records_revision() != revision || read_terms() != terms {
+            if !has_leader || self.records_revision() != revision || read_rules() != rules {
                 return;
             }
         }
     }
 
-    /// Serves the watches. Never returns.
+    /// Re-evaluates the turn watches whenever a watch is added or the records change. Never returns.
     pub(crate) async fn serve_turn_watches(self: Arc<Self>) {
         let mut records = self.handle.watch_records();
         loop {
             records.mark_unchanged();
             let has_waiters = self.update_turn_watchers();
             sleep(EVALUATION_PAUSE).await;
+
             tokio::select! {
-                // A notification that is left over would cause a second evaluation.
+                // Consume a pending notification first, because it would otherwise trigger a redundant evaluation.
                 biased;
                 () = self.turn_watchers.added.notified() => {}
                 Ok(()) = records.changed() => {}
@@ -152,19 +164,28 @@ impl Service {
         }
     }
 
-    /// Responds to the watches that have news. Returns whether any of them may be waiting for a turn.
+    /// Responds to the watches whose status has changed. Returns whether any watch may be waiting for a turn.
     fn update_turn_watchers(&self) -> bool {
-        let mut all = self.turn_watchers.lock();
-        all.retain(|one| one.response.as_ref().is_some_and(|open| !open.is_closed()));
-        if all.is_empty() {
+        let mut watchers = self.turn_watchers.lock();
+        watchers.retain(|watcher| {
+            watcher
+                .response
+                .as_ref()
+                .is_some_and(|response| !response.is_closed())
+        });
+        if watchers.is_empty() {
             return false;
         }
-        // The store is read after the lock, so that it is no older than what any watcher knows.
+
+        // Read the store after taking the lock, so that it is at least as new as every watcher's known status.
         let store = self.applied().store.clone();
         let announced = |directory: &str| store.list_announced(directory);
         let queue = store.records().to_queue(&announced);
+
         let now = Instant::now();
-        all.iter_mut().for_each(|one| one.update(&queue, now));
+        for watcher in watchers.iter_mut() {
+            watcher.update(&queue, now);
+        }
         !queue.is_empty()
     }
 }

@@ -1,8 +1,8 @@
 //! The conversion of a decision to log entries.
 //!
-//! A decision is one entry, unless it rewrites the records of thousands of hosts at once. The records of the hosts that
-//! the request does not name then go first, in entries of their own. The last entry has the grant or the halt, so a change
-//! of leader in between grants nothing.
+//! A decision is normally one entry. If it rewrites the records of thousands of hosts, it is split, and the records of
+//! hosts that the request does not name go first. The last entry has the grant or the halt, so a leader change between
+//! the entries grants nothing.
 
 use std::collections::BTreeSet;
 
@@ -11,21 +11,25 @@ use crate::fleet::rollout::state::{FleetState, RecordName, RecordUpdate};
 use crate::fleet::rollout::{Change, FleetRequest, RebootRequest, Verdict};
 use crate::store::{FleetDecision, Store};
 
-/// The size of the documents in one entry. It is well below the limits of the log and of the peer protocol.
+/// The maximum total size of the records in one log entry. It is well below the limits of the log and the peer protocol.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// Returns the entries that store a decision which was made on `store`. There are none if it changes nothing.
+/// Converts a decision made against `store` into log entries. Returns no entries if the decision changes nothing.
 pub(super) fn to_entries(
     store: &Store,
     term: u64,
     decision: &Decision,
     request: Option<&FleetRequest>,
 ) -> Vec<FleetDecision> {
-    let (Some(table), Some(state)) = (store.records().table(), &decision.state) else {
+    let Some(table) = store.records().table() else {
+        return Vec::new();
+    };
+    let Some(state) = &decision.state else {
         return Vec::new();
     };
 
-    // Leave out a key that is not valid UTF-8. Its listed name matches no key, so the entry could never be applied.
+    // Drop keys that the store cannot find, or the entry could never be applied. This affects keys that are not valid
+    // UTF-8, whose listed names differ from the stored keys.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -43,11 +47,11 @@ pub(super) fn to_entries(
 
     if let Some(last) = entries.last_mut() {
         last.undo = decision.undo;
-    }
-    if let (Some(last), Some(request)) = (entries.last_mut(), request)
-        && decision.response.verdict == Verdict::Accepted
-    {
-        last.action = store.describe_fleet_request(request);
+        if let Some(request) = request
+            && decision.response.verdict == Verdict::Accepted
+        {
+            last.action = store.describe_fleet_request(request);
+        }
     }
     entries
 }
@@ -62,7 +66,7 @@ fn split(
         .documents
         .sort_by_key(|(name, _)| decisive.contains(name));
 
-    // Fill the parts from the end, so that the decisive records share one.
+    // Fill the parts from the end, so that the decisive records stay together in the last part.
     let mut parts = Vec::new();
     let mut bytes = 0;
     for position in (0..update.documents.len()).rev() {
@@ -85,7 +89,7 @@ fn split(
         .collect()
 }
 
-/// Lists the names of the records of the fleet, of its changes and rollouts, and of the host that a request is about.
+/// Lists the records that belong in a decision's last entry: the fleet, change and rollout records, and the records of `host`.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));

@@ -1,4 +1,4 @@
-//! The state hooks of the last decision, so that the ticks of an idle fleet do not copy them from the reports again.
+//! Caches the state hooks extracted from host reports, so that an idle fleet does not rebuild them on every tick.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::store::Store;
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,
-    /// The reports that the result is from; none if the result may not be reused.
+    /// The reports from which `hooks` was built, or `None` if the cache must not be reused.
     heard: Option<Vec<HeardReport>>,
 }
 
@@ -25,7 +25,7 @@ impl HookCache {
         state: &FleetState,
         reports: &Reports,
     ) -> &HookReports {
-        // The verdict on a change also depends on the current rights of each host, which the reports do not show.
+        // Bypass the cache during a change, because its outcome also depends on permissions, which the reports do not show.
         let has_open_change = store.last_key_change_id() > state.last_change
             || state.list_changes_in_progress().next().is_some();
         let is_steady =
@@ -38,7 +38,8 @@ impl HookCache {
         });
         if !is_steady || !is_unchanged {
             self.hooks = observe_hooks(store, reports);
-            // Compare the silence with the result, because a heartbeat may have arrived between the two listings.
+
+            // Cache the result only if it agrees with `heard` on silent hosts, because a heartbeat may have arrived in between.
             let is_consistent = heard.iter().all(|host| {
                 let observed = self.hooks.hosts.get(&host.report.name);
                 observed.is_some_and(|observed| observed.is_silent == host.is_silent())
@@ -50,7 +51,7 @@ impl HookCache {
 }
 
 fn is_same(old: &HeardReport, new: &HeardReport) -> bool {
-    // This member stores its own report anew for each listing.
+    // Fall back to comparing contents, because this member reallocates its own report for each listing.
     let has_same_report = Arc::ptr_eq(&old.report, &new.report) || old.report == new.report;
     has_same_report && old.is_silent() == new.is_silent()
 }

@@ -1,4 +1,4 @@
-//! The leader's side: it collects the inputs of the pure coordinator, and commits one decision at a time.
+//! Runs the coordinator on the leader: collects its inputs, and commits one decision at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,20 +26,22 @@ use crate::service::unix_time;
 use crate::store::codec::{encode_authored, encode_decision};
 use crate::store::{FleetDecision, Store};
 
-/// The time between two ticks while a decision may depend on a report, and at other times.
+/// The tick interval while a pending decision may depend on a host report.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The tick interval while no decision is pending.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The shortest time between two ticks, so that a burst of reports shares one.
+/// The minimum interval between ticks, so that a burst of reports is handled in one tick.
 const TICK_PAUSE: Duration = Duration::from_millis(25);
 
-/// The longest wait for the reports of the other members.
+/// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The same while a member is unreachable, which would otherwise add the whole timeout to every step.
+/// The shorter timeout for collecting reports while a member is unreachable, so that not every step waits the full time.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The longest wait behind other decisions. The request is then refused, and its sender repeats it.
+/// How long a request may queue behind other decisions. It is then refused, and its sender retries.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NOT_LEADER: Refusal = Refusal::NotLeader { leader: None };
@@ -50,15 +52,15 @@ pub(super) struct LeaderCoordinator {
     reports: Arc<Reports>,
     /// The origin of the coordinator's clock.
     started: Instant,
-    /// Locked from the start of a decision until its entry is applied.
+    /// The coordinator's state, locked from the start of a decision until its log entry is applied.
     current: Arc<Mutex<TermCoordinator>>,
     /// The result of [`Coordinator::is_busy`] after the last decision.
     is_busy: AtomicBool,
-    /// Whether the last gathering of reports has missed a member.
+    /// Whether a member was unreachable when reports were last collected.
     lacks_member: AtomicBool,
 }
 
-/// The pure coordinator, and the term that its timers belong to.
+/// The coordinator's in-memory state for one Raft term. A new term resets its timers.
 #[derive(Default)]
 struct TermCoordinator {
     term: u64,
@@ -78,7 +80,7 @@ impl LeaderCoordinator {
         })
     }
 
-    /// Ticks while this member leads. Never returns.
+    /// Runs the coordinator's periodic evaluation whenever this member is the leader. Never returns.
     pub(super) async fn keep_ticking(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         let mut changes = self.reports.subscribe();
@@ -102,6 +104,7 @@ impl LeaderCoordinator {
                 last_gathering = Instant::now();
                 self.gather_reports().await;
             }
+
             last_tick = Instant::now();
             last_term = term;
             if !self.has_fleet() {
@@ -109,7 +112,7 @@ impl LeaderCoordinator {
                 continue;
             }
 
-            // Any other failure is a loss of quorum or leadership, which Raft logs.
+            // Log only `Unable`, because other failures mean a loss of quorum or leadership, which Raft already logs.
             if let Ok(FleetReply::Unable(reason)) = self.clone().decide(None).await
                 && failures.is_new(&reason)
             {
@@ -119,7 +122,7 @@ impl LeaderCoordinator {
         }
     }
 
-    /// Decides and commits a request or, without one, a tick.
+    /// Makes and commits the decision for `request`, or for a periodic tick if it is `None`.
     ///
     /// # Errors
     ///
@@ -129,20 +132,20 @@ impl LeaderCoordinator {
         request: Option<FleetRequest>,
     ) -> Result<FleetReply, Refusal> {
         let term = self.find_own_term().ok_or(NOT_LEADER)?;
-        if request
-            .as_ref()
-            .is_some_and(|request| self.needs_fresh_reports(request))
+        if let Some(request) = &request
+            && self.needs_fresh_reports(request)
         {
             self.gather_reports().await;
         }
 
-        // The barrier applies the entries of earlier leaders, and keeps the timers from running without a quorum.
+        // Wait for a read barrier, so that earlier leaders' entries are applied and no timer fires without a quorum.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
         let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
         let mut current = locking.await.map_err(|_| Refusal::Busy)?;
         if self.find_own_term() != Some(term) {
             return Err(NOT_LEADER);
         }
+
         if current.term != term {
             *current = TermCoordinator {
                 term,
@@ -153,7 +156,7 @@ impl LeaderCoordinator {
         // Use a task, so that a client that disconnects cannot release the lock while its entry is in flight.
         let author = find_author();
         let deciding = tokio::spawn(async move {
-            // Commit pending observations first, so that the history and the operator get the command's own effect.
+            // Commit pending observations separately first, so that their effects are not attributed to the operator's command.
             if author.is_some() {
                 self.decide_and_commit(&mut current, None, None).await?;
             }
@@ -221,7 +224,7 @@ impl LeaderCoordinator {
         current.coordinator.decide(state, &observed, request)
     }
 
-    /// Commits an entry. One that times out may still be applied, but the next decision then fails on its revision.
+    /// Commits one log entry. An entry that times out may still be applied; the next decision then fails its revision check.
     async fn commit(&self, entry: &FleetDecision, author: Option<&Author>) -> Result<(), Refusal> {
         let mut command = encode_decision(entry);
         if let Some(author) = author {
@@ -235,7 +238,8 @@ impl LeaderCoordinator {
         }
     }
 
-    /// Returns whether a tick has anything to observe. A cluster that only stores keys is spared its barrier.
+    /// Returns whether a tick has any records, services or hooks to observe. A cluster that only stores keys skips its ticks,
+    /// and so avoids their read barriers.
     fn has_fleet(&self) -> bool {
         let has_records = self.handle.applied().store.records().is_used();
         has_records
@@ -249,7 +253,7 @@ impl LeaderCoordinator {
             })
     }
 
-    /// Returns whether the history has a change of keys that no decision has seen.
+    /// Returns whether the history has a key change that the coordinator has not processed yet.
     fn has_new_change(&self) -> bool {
         let applied = self.handle.applied();
         let table = applied.store.records().table();
@@ -264,7 +268,8 @@ impl LeaderCoordinator {
         coordinates.then_some(applied.raft_status.term)
     }
 
-    /// Returns whether a request may take an instance down, or ends a turn that the next host waits for.
+    /// Returns whether a request needs up-to-date reports: it may take a service instance down, or end a turn that another
+    /// host is waiting for.
     fn needs_fresh_reports(&self, request: &FleetRequest) -> bool {
         let FleetRequest::Change(change) = request else {
             return true;
@@ -313,7 +318,7 @@ impl LeaderCoordinator {
             GATHER_TIMEOUT
         };
 
-        // Use a task, so that the reports of a distant member still arrive for a later decision. It has its own timeout.
+        // Spawn a task, so that a slow member's reports still arrive for a later decision. `gather` has its own timeout.
         let this = self.clone();
         let gathering = tokio::spawn(async move {
             let unreached = this.reports.gather().await;

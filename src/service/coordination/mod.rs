@@ -17,12 +17,12 @@ use crate::fleet::rollout::{FleetRequest, ListedBlocker, Response};
 use crate::membership::Administration;
 use crate::membership::coordinator_access::FleetReply;
 
-/// The time between two requests of a host while a new leader waits for reports.
+/// How long to delay a response while a new leader waits for reports, which limits the host's retry rate.
 const NEW_LEADER_PAUSE: Duration = Duration::from_millis(500);
 
-/// A member's own coordinator, and its way to that of the leader.
+/// This member's coordinator, and the client that forwards requests to the leader's coordinator.
 pub(super) struct Coordination {
-    own: Arc<LeaderCoordinator>,
+    local: Arc<LeaderCoordinator>,
     administration: Administration,
 }
 
@@ -33,17 +33,17 @@ pub(super) struct Committed {
 }
 
 impl Service {
-    /// Lets this member forward requests to the leader, and decide those of others while it leads.
+    /// Sets up the coordinator, so that this member can forward requests to the leader, or decide them when it is the leader.
     pub(crate) fn connect_coordinator(&self, administration: &Administration) {
         self.coordination.get_or_init(|| {
-            let own = LeaderCoordinator::new(self.handle.clone(), administration.reports.clone());
-            let shared = own.clone();
+            let local = LeaderCoordinator::new(self.handle.clone(), administration.reports.clone());
+            let shared = local.clone();
             administration.set_coordinator(Box::new(move |request| {
                 Box::pin(shared.clone().decide(Some(request)))
             }));
 
             Coordination {
-                own,
+                local,
                 administration: administration.clone(),
             }
         });
@@ -52,11 +52,11 @@ impl Service {
     /// Runs the coordinator's timer whenever this member leads. Call [`Service::connect_coordinator`] first.
     pub(crate) async fn run_coordinator(self: Arc<Self>) {
         if let Some(coordination) = self.coordination.get() {
-            coordination.own.clone().keep_ticking().await;
+            coordination.local.clone().keep_ticking().await;
         }
     }
 
-    /// Has the leader decide an authorized request, and returns once this member has applied the decision.
+    /// Submits an authorized request to the leader's coordinator, and returns once this member has applied the decision.
     pub(super) async fn coordinate(
         &self,
         request: &FleetRequest,
@@ -80,7 +80,7 @@ impl Service {
             self.barrier().await?;
         }
 
-        // The records do not show this wait, so the host's watch will tell it to ask again at once. Pace that loop.
+        // Pause to avoid a busy loop. The wait for a new leader is not in the records, so the host would retry immediately.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

@@ -1,4 +1,4 @@
-//! The failures of the services Auth and Maintenance.
+//! The errors of the v3 Auth and Maintenance services.
 
 use super::V3Error;
 use crate::consensus::Refused;
@@ -30,7 +30,7 @@ pub(crate) enum AdminError {
     RoleNotGranted,
     #[error("etcdserver: bad leader transferee")]
     BadTransferee,
-    /// The change breaks a rule that etcd does not have.
+    /// The change breaks a rule specific to oxetcd, so there is no matching etcd error.
     #[error("{0}")]
     Refused(String),
 }

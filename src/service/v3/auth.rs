@@ -1,4 +1,4 @@
-//! Users, roles and the switch of access control, with the semantics of etcd 3, and who may make the other calls.
+//! Authentication, users and roles with the semantics of etcd 3, and the access restrictions on administrative calls.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,13 +13,13 @@ use crate::store::mvcc::{Error, KeyRange, Operation, Permission};
 /// The callers that a call is restricted to.
 #[derive(Clone, Copy)]
 pub(crate) enum Restriction {
-    /// All callers, also without a login.
+    /// Any caller, even without authentication.
     Anyone,
-    /// With access control, any user.
+    /// Any authenticated user, or anyone if access control is off.
     User,
-    /// With access control, the role `root`.
+    /// Users with the role `root`, or anyone if access control is off.
     Root,
-    /// With access control, the role `root`; without it, callers that are trusted for their host or certificate.
+    /// Users with the role `root`. If access control is off, only callers trusted because of their host or certificate.
     Administrator { is_trusted: bool },
 }
 
@@ -31,17 +31,22 @@ impl Restriction {
         } else {
             caller
         };
+
         let is_root = store.rights(caller)?.is_all();
         let is_admitted = match self {
             Self::Anyone | Self::User => true,
             Self::Root => is_root,
             Self::Administrator { is_trusted } => is_root && (is_trusted || store.access().enabled),
         };
-        is_admitted.then_some(()).ok_or(Error::PermissionDenied)
+        if is_admitted {
+            Ok(())
+        } else {
+            Err(Error::PermissionDenied)
+        }
     }
 }
 
-/// Except for the first two, the operations do not authorize their caller: see [`Restriction`].
+/// The methods that manage users and roles do not authorize their caller. Check a [`Restriction`] first.
 impl Service {
     /// Verifies a password, and returns a token.
     pub(crate) async fn authenticate(
@@ -56,18 +61,21 @@ impl Service {
         if !rules.enabled {
             return Err(AdminError::AuthNotEnabled);
         }
+
         let user = rules
             .users
             .get(name)
             .filter(|user| user.password != NO_PASSWORD);
         let is_valid = self.passwords.verify(name, user, password, address).await?;
-        let token = user
-            .filter(|_| is_valid)
-            .and_then(|user| self.tokens.issue(name, user, now()));
+        if !is_valid {
+            return Err(AdminError::AuthFailed);
+        }
+
+        let token = user.and_then(|user| self.tokens.issue(name, user, now()));
         token.ok_or(AdminError::AuthFailed)
     }
 
-    /// Returns the caller of a token. An invalid one is ignored while access control is off.
+    /// Returns the caller that a token identifies. While access control is off, an invalid token counts as anonymous.
     pub(crate) async fn verify_token(
         &self,
         token: &str,
@@ -76,12 +84,16 @@ impl Service {
         let verify = || {
             let rules = self.rules();
             let caller = self.tokens.verify((token, usage), &rules, now());
-            caller.or((!rules.enabled).then_some(Principal::Anonymous))
+            if caller.is_none() && !rules.enabled {
+                return Some(Principal::Anonymous);
+            }
+            caller
         };
         if let Some(caller) = verify() {
             return Ok(caller);
         }
-        // Another member may have issued it for a password that is not applied here yet.
+
+        // Catch up and retry, because another member may have issued the token for a password not yet applied here.
         self.barrier().await?;
         Ok(verify().ok_or(Error::InvalidToken)?)
     }
@@ -91,7 +103,7 @@ impl Service {
         self.applied().store.version() >= ClusterVersion::V4
     }
 
-    /// Enables or disables access control, unless it already is.
+    /// Enables or disables access control. Succeeds if it is already in the requested state.
     pub(crate) async fn switch_access_control(&self, is_on: bool) -> Result<Header, AdminError> {
         self.change(if is_on {
             Change::Enable
@@ -110,11 +122,12 @@ impl Service {
         if name.is_empty() {
             return Err(Error::UserEmpty.into());
         }
-        let (password, roles) = (self.hash_password(password).await?, BTreeSet::new());
+
+        let password = self.hash_password(password).await?;
         self.change(Change::CreateUser {
             name,
             password,
-            roles,
+            roles: BTreeSet::new(),
         })
         .await
     }
@@ -126,22 +139,21 @@ impl Service {
         password: String,
     ) -> Result<Header, AdminError> {
         let password = Some(self.hash_password(password).await?);
-        let (grant, revoke) = Default::default();
         self.change(Change::UpdateUser {
             name,
             password,
-            grant,
-            revoke,
+            grant: BTreeSet::new(),
+            revoke: BTreeSet::new(),
         })
         .await
     }
 
-    /// Removes a user.
+    /// Removes a user, which also invalidates the user's tokens.
     pub(crate) async fn remove_user(&self, name: String) -> Result<Header, AdminError> {
         self.change(Change::RemoveUser(name)).await
     }
 
-    /// Gives a user a role, which has to exist.
+    /// Grants an existing role to a user.
     pub(crate) async fn grant_role(
         &self,
         name: String,
@@ -151,17 +163,17 @@ impl Service {
         if rules.users.contains_key(&name) && rules.role(&role).is_none() {
             return Err(Error::RoleNotFound.into());
         }
-        let (grant, revoke) = ([role].into(), BTreeSet::new());
+
         self.change(Change::UpdateUser {
             name,
             password: None,
-            grant,
-            revoke,
+            grant: [role].into(),
+            revoke: BTreeSet::new(),
         })
         .await
     }
 
-    /// Takes a role from a user.
+    /// Revokes a role from a user. The user `root` cannot lose the role `root`.
     pub(crate) async fn revoke_role(
         &self,
         name: String,
@@ -170,17 +182,17 @@ impl Service {
         if name == ROOT && role == ROOT {
             return Err(AdminError::InvalidAuthManagement);
         }
-        let (grant, revoke) = (BTreeSet::new(), [role].into());
+
         self.change(Change::UpdateUser {
             name,
             password: None,
-            grant,
-            revoke,
+            grant: BTreeSet::new(),
+            revoke: [role].into(),
         })
         .await
     }
 
-    /// Creates a role. Setup scripts for etcd create `root`, which has all rights either way.
+    /// Creates a role. Creating the built-in role `root` succeeds too, because setup scripts for etcd do that.
     pub(crate) async fn add_role(&self, name: String) -> Result<Header, AdminError> {
         match name.as_str() {
             "" => Err(AdminError::RoleEmpty),
@@ -193,16 +205,17 @@ impl Service {
         }
     }
 
-    /// Returns whether `guest` exists only for the v2 API. Enabling access control creates it, which etcd 3 does not.
+    /// Returns whether the role `guest` exists only for the v2 API. Unlike etcd 3, oxetcd creates it along with access control.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
-        let (rules, ranges) = (applied.store.access(), applied.store.grants());
+        let rules = applied.store.access();
+        let ranges = applied.store.grants();
         !ranges.0.contains_key(GUEST)
             && (rules.roles.get(GUEST))
                 .is_some_and(|paths| rules.enabled || *paths == Permissions::all())
     }
 
-    /// Returns the names of the roles, in order.
+    /// Returns the sorted names of all roles.
     pub(crate) fn list_roles(&self) -> Vec<String> {
         let mut roles: BTreeSet<String> = self.rules().roles.keys().cloned().collect();
         if !self.records_root_role() {
@@ -211,32 +224,35 @@ impl Service {
         roles.into_iter().collect()
     }
 
-    /// Returns whether the role `root` is added and removed like others, and not always listed.
+    /// Returns whether the role `root` is stored like any other role. Below cluster version 4 it is implicit and always listed.
     fn records_root_role(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V4
     }
 
-    /// Takes a role from its users and then removes it, so that a call that failed halfway can be repeated.
+    /// Revokes a role from its users and then removes it. This order lets a call that failed halfway be retried.
     pub(crate) async fn remove_role(&self, role: String) -> Result<Header, AdminError> {
         let rules = self.rules();
         if role == ROOT && rules.enabled {
             return Err(AdminError::InvalidAuthManagement);
         }
-        // The user `root` never loses that role.
-        let holders = rules
-            .users
-            .iter()
-            .filter(|(name, user)| user.roles.contains(&role) && (role != ROOT || *name != ROOT));
-        for (name, _) in holders.filter(|_| rules.roles.contains_key(&role)) {
-            match self.revoke_role(name.clone(), role.clone()).await {
-                Ok(_) | Err(AdminError::RoleNotGranted | AdminError::UserNotFound) => {}
-                Err(error) => return Err(error),
+
+        if rules.roles.contains_key(&role) {
+            // Skip the user `root` when removing the role `root`, because that user can never lose it.
+            let holders = rules.users.iter().filter(|(name, user)| {
+                user.roles.contains(&role) && (role != ROOT || *name != ROOT)
+            });
+            for (name, _) in holders {
+                match self.revoke_role(name.clone(), role.clone()).await {
+                    Ok(_) | Err(AdminError::RoleNotGranted | AdminError::UserNotFound) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
+
         self.change(Change::RemoveRole(role)).await
     }
 
-    /// Sets the permission of a role for a range, or removes it.
+    /// Sets a role's permission for a key range. `None` removes the permission.
     pub(crate) async fn set_permission(
         &self,
         role: String,
@@ -246,14 +262,16 @@ impl Service {
         if permission.is_some() && (range.key.is_empty() || range.is_empty()) {
             return Err(AdminError::InvalidAuthManagement);
         }
+
         if permission.is_some() {
             let store = &self.applied().store;
-            // A grant is also the way to take one right from a range.
+            // Validate only new ranges, because granting an existing range again is how its permission is reduced.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
             }
         }
+
         let operation = Operation::SetPermission {
             role,
             range,
@@ -269,13 +287,14 @@ impl Service {
         Ok(self.passwords.hash(password).await?)
     }
 
-    /// Commits a change. One that is in effect already succeeds, as in etcd 3.
+    /// Commits an access control change. As in etcd 3, a change that is already in effect succeeds.
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // Another change came first. It is applied here now, so the trial finds the typed refusal.
+            // Retry after losing a race. The other change is now applied locally, so the retry yields a specific error.
             result = self.change_access(change).await;
         }
+
         let refusal = match result {
             Ok(_) => return Ok(self.header()),
             Err(ServiceError::Access(refusal)) => refusal,
@@ -285,6 +304,7 @@ impl Service {
                 return Err(AdminError::Refused(error.cause));
             }
         };
+
         Err(match refusal {
             Refusal::AlreadyEnabled | Refusal::AlreadyDisabled | Refusal::Granted(_) => {
                 return Ok(self.header());

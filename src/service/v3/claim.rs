@@ -1,4 +1,4 @@
-//! One call's place in the queue of a lock or an election. `withdrawal` has the rules that its writes serve.
+//! One call's place in the queue of a lock or an election. The `withdrawal` module explains why its writes are needed.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -9,7 +9,7 @@ use super::{Header, V3Error};
 use crate::access::Principal;
 use crate::store::mvcc::{self, KeyRange, KeyValue, Op, Operand, Operation, Put, Reply, Txn};
 
-/// The part of one call in a key of a queue. Dropped before it is granted, it is withdrawn.
+/// One call's claim on a queue key, which other calls may share. Dropping the claim before it is granted withdraws it.
 pub(super) struct Claim {
     queue: Queue,
     put: Put,
@@ -25,30 +25,34 @@ impl Claim {
         Self { queue, put, writes }
     }
 
-    /// Enters the queue, and waits to be its first. Returns `None` if a client or the end of the lease removed the key.
+    /// Joins the queue and waits to reach its head. Returns `None` if a client deleted the key or its lease ended.
     pub(super) async fn wait(mut self, caller: &Principal) -> Result<Option<First>, V3Error> {
         loop {
             let Some(entered) = self.write(caller, self.to_entry()).await? else {
                 unreachable!("a transaction reads the key that it has written");
             };
-            let (key, queue) = (entered.own.clone(), self.queue.clone());
+
+            let key = entered.own.clone();
+            let queue = self.queue.clone();
             let first = tokio::select! {
                 biased;
                 first = self.wait_for_turn(caller, entered) => first?,
                 never = queue.record_waiting(&key) => match never {},
             };
+
             self.writes.done.clear();
-            // A call whose member was too slow to take its turn starts again at the end of the queue.
+            // Rejoin the queue if the key was removed as unclaimed, because this member was merely too slow to take its turn.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
         }
     }
 
-    /// Returns the write that enters the queue. A key that exists keeps its place, and for now its value: this call may be
-    /// a late one that its client has given up.
+    /// Builds the transaction that joins the queue. An existing key keeps its position. This write also keeps its value,
+    /// because the call may be a delayed attempt that the client has already abandoned.
     fn to_entry(&self) -> Op {
-        let [create, keep] = [self.put.clone(), self.to_touch()].map(|put| vec![Op::Put(put)]);
+        let create = vec![Op::Put(self.put.clone())];
+        let keep = vec![Op::Put(self.to_touch())];
         let entry = branch(self.put.key.clone(), Operand::Create(0), create, keep);
         Op::Txn(Txn {
             success: self.with_reads(entry),
@@ -56,14 +60,14 @@ impl Claim {
         })
     }
 
-    /// Returns `write`, followed by the reads of the key and of the first key of the queue.
+    /// Returns `write`, followed by reads of this claim's key and of the head of the queue.
     fn with_reads(&self, write: Op) -> Vec<Op> {
-        let own = KeyRange::single(self.put.key.clone());
-        let [own, first] = [own, self.queue.range.clone()].map(|range| Op::Range(first_of(range)));
-        vec![write, own, first]
+        let read_own_key = Op::Range(first_of(KeyRange::single(self.put.key.clone())));
+        let read_head = Op::Range(first_of(self.queue.range.clone()));
+        vec![write, read_own_key, read_head]
     }
 
-    /// Returns the put that keeps the value.
+    /// Builds a put that creates a new version of the key without changing its value.
     fn to_touch(&self) -> Put {
         Put {
             value: Bytes::new(),
@@ -82,10 +86,12 @@ impl Claim {
         if key.value != self.put.value {
             last = self.rewrite(caller, &key, self.put.clone()).await?;
         }
+
         while let Some(written) = &last {
             if written.is_first {
                 return Ok(Some((written.own.clone(), written.header)));
             }
+
             let Some(position) = self.queue.locate(caller, &key).await? else {
                 break;
             };
@@ -94,14 +100,14 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Another call may lead already, and have proclaimed a newer value.
+                // Claim the shared key without changing its value, because another call may have proclaimed a newer value.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
         Ok(None)
     }
 
-    /// Writes a key again, unless it was removed since that version.
+    /// Writes the key again. Returns `None` without writing if `key` has been deleted or recreated.
     async fn rewrite(
         &mut self,
         caller: &Principal,
@@ -114,18 +120,21 @@ impl Claim {
         self.write(caller, again).await
     }
 
-    /// Commits a transaction that ends with [`Claim::with_reads`]. If this is dropped or times out, the write stays pending.
+    /// Commits a transaction built with [`Claim::with_reads`]. On cancellation or timeout the write stays in `self.writes`,
+    /// so that it can still be withdrawn.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);
         let check = (self.queue.service).check(|store| super::admit(store, caller, &operation));
         super::require_author(check.await?.0)?;
+
         let (report, mut overdue) = mpsc::channel(1);
         let command = mvcc::encode_for(caller, &operation);
         let writing = self.queue.service.handle.write_v3(command, Some(report));
         self.writes.pending = Some(Box::pin(async {
             let written = writing.await?;
-            let (revision, term) = (written.revision, written.term);
+            let revision = written.revision;
+            let term = written.term;
             let Reply::Kv(result) = written.result? else {
                 unreachable!("an operation on keys has a result");
             };
@@ -136,6 +145,7 @@ impl Claim {
                 header: Header { revision, term },
             }))
         }));
+
         tokio::select! {
             biased;
             written = self.writes.finish() => written,
@@ -147,9 +157,8 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let writes = std::mem::take(&mut self.writes);
-        if (writes.pending.is_some() || !writes.done.is_empty())
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
+        let may_have_written = writes.pending.is_some() || !writes.done.is_empty();
+        if may_have_written && let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(self.queue.clone().withdraw(writes));
         }
     }

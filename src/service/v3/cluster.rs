@@ -11,11 +11,11 @@ use crate::service::Service;
 use crate::store::mvcc::Operation;
 use crate::store::{Store, codec};
 
-/// The time between two checks whether the cluster has this member's v3 URL.
+/// The interval at which a member checks that the cluster has its current client URLs.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the URLs of a member for a v3 client; none for one that has not joined. `local` is the serving member, if the client
-/// is on its host.
+/// Returns a member's URLs for a v3 client, or an empty list if the member has not joined. `local` is the serving member's
+/// id if the client runs on the same host.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -29,23 +29,25 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // A member that peers reach on loopback is on their host.
+    // Count a member with a loopback peer URL as local too, because it must share the serving member's host.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
+
     let v3 = store.v3_url(member.id);
     v3.filter(|url| is_on_its_host || !is_loopback(url))
         .unwrap_or(&member.client_url)
 }
 
 impl Service {
-    /// Keeps the recorded v3 URL of this member equal to `url`. It never ends: the cluster version may be raised later, and
-    /// what a member has applied at its start may be outdated.
+    /// Keeps this member's v3 URL in the store equal to `url`. Never returns, because the cluster version may be raised later,
+    /// and the local store may be stale at startup.
     pub(crate) async fn announce_v3_url(self: Arc<Self>, member: MemberId, url: Option<String>) {
         let differs = || {
             let store = &self.applied().store;
             store.has_v3()
                 && store.v3_url(member) != url.as_deref()
-                && store.members().any(|one| one.id == member)
+                && store.members().any(|known| known.id == member)
         };
+
         loop {
             if differs() && self.barrier().await.is_ok() && differs() {
                 let operation = Operation::Announce {
@@ -64,7 +66,7 @@ impl Service {
         }
     }
 
-    /// Keeps the recorded client URLs of this member equal to `urls`, in the same way.
+    /// Keeps this member's client URLs in the store equal to `urls`, from cluster version 4 on. Never returns.
     pub(crate) async fn announce_client_urls(self: Arc<Self>, member: MemberId, urls: Vec<String>) {
         let differs = || {
             let store = &self.applied().store;
@@ -72,6 +74,7 @@ impl Service {
                 && store.client_urls(member) != urls
                 && store.member(member).is_some()
         };
+
         loop {
             if differs() && self.barrier().await.is_ok() && differs() {
                 let command = codec::encode_client_urls(member, &urls);

@@ -1,4 +1,5 @@
-//! etcd's `auto-compaction-*`. The leader proposes ordinary compactions, so members with other settings apply the same.
+//! Implements etcd's `auto-compaction-*` options. The leader proposes ordinary compactions, so all members compact alike
+//! even if their settings differ.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,13 +18,13 @@ use crate::store::mvcc::Revision;
 /// The longest time between two periodic compactions. As in etcd, the revision is sampled ten times as often.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
-/// The shortest time between two samples.
+/// The minimum interval between samples of the current revision.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The time between two compactions by revision, as in etcd: clients with a small retention rely on it.
+/// The interval between compactions in revision mode. It matches etcd's, because clients with a small retention rely on it.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The schedule of compactions. Pure.
+/// The schedule of automatic compactions. It does no I/O and reads no clock.
 struct Schedule {
     rule: AutoCompaction,
     /// Recent revisions with their times, the oldest first.
@@ -42,38 +43,42 @@ impl Schedule {
         }
     }
 
-    /// Records the current revision, and returns the one to compact at if a compaction is due.
+    /// Records the current revision. If a compaction is due, returns the revision to compact at.
     fn sample(&mut self, now: Duration, current: Revision) -> Option<Revision> {
         let period = match self.rule {
             AutoCompaction::Periodic(period) => period,
-            AutoCompaction::Revisions(count) => {
-                return current
-                    .checked_sub(count)
-                    .filter(|_| now >= REVISIONS_INTERVAL);
-            }
+            AutoCompaction::Revisions(_) if now < REVISIONS_INTERVAL => return None,
+            AutoCompaction::Revisions(count) => return current.checked_sub(count),
         };
+
         self.samples.push_back((now, current));
         let mut aged = None;
         while let Some((_, revision)) = self.samples.pop_front_if(|(time, _)| *time + period <= now)
         {
             aged = Some(revision);
         }
-        let due = aged.filter(|_| now >= self.next)?;
+
+        if now < self.next {
+            return None;
+        }
+        let due = aged?;
         self.next = now + period.min(PERIOD_MAX);
         Some(due)
     }
 }
 
 impl Service {
-    /// Compacts by this rule whenever this member leads. It never ends.
+    /// Compacts according to `rule` whenever this member is the leader. Never returns.
     pub(crate) async fn compact_automatically(self: Arc<Self>, rule: AutoCompaction) {
         self.warn_of_old_rule().await;
+
         let started = Instant::now();
         let mut schedule = Schedule {
             rule,
             samples: VecDeque::new(),
             next: Duration::ZERO,
         };
+
         loop {
             let due = {
                 let applied = self.applied();
@@ -82,6 +87,7 @@ impl Service {
                 let is_leader = applied.raft_status.role == Role::Leader && applied.store.has_v3();
                 due.filter(|revision| is_leader && *revision > keyspace.compacted().max(1))
             };
+
             if let Some(revision) = due {
                 match self.compact(&Principal::Root, revision, false).await {
                     Ok(_) => info!(revision, "compacted automatically"),
@@ -92,11 +98,12 @@ impl Service {
         }
     }
 
-    /// Waits until the cluster version is known, and warns if its apply rules compact whatever the retention.
+    /// Waits until the cluster version is known, and warns if it is 3, which compacts regardless of the configured retention.
     async fn warn_of_old_rule(&self) {
         while self.barrier().await.is_err() {
             sleep(SAMPLE_INTERVAL_MIN).await;
         }
+
         if self.applied().store.version() == ClusterVersion::V3 {
             warn!(
                 "below cluster version 4, v3 versions older than ten minutes are dropped at 64 MiB or at the quota, whatever \

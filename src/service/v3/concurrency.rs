@@ -1,6 +1,6 @@
-//! Locks and elections, with the keys of etcd's client library, so that they also exclude its client-side ones.
+//! Locks and elections. They use the same keys as etcd's client library, so they interoperate with its client-side locks.
 //!
-//! Both are a queue of the keys `NAME/LEASE` by create revision. The first one holds the lock, or leads.
+//! Each is a queue of `NAME/LEASE` keys, ordered by create revision. The first key holds the lock or is the leader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use super::{Header, Service, V3Error, WatchResponse, Watches};
 use crate::access::Principal;
 use crate::store::mvcc::{KeyRange, KeyValue, LeaseId, Op, OpResult, Operand, Put, Revision};
 
-/// The TTL of the lease that a call without one gets, in seconds, as in etcd.
+/// The TTL in seconds of the lease that is created when a call supplies none. It matches etcd's.
 const DEFAULT_TTL: i64 = 60;
 
 impl Service {
-    /// Enters the queue `name`, and waits to be its first. Returns `None` if the key was removed before, as at the end of its
-    /// lease. If the call fails or is dropped, it withdraws its [`Claim`].
+    /// Joins the queue `name` and waits to reach its head. Returns `None` if the key is deleted first, as when its lease
+    /// expires. If the call fails or is dropped, its [`Claim`] is withdrawn.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         caller: &Principal,
@@ -26,7 +26,9 @@ impl Service {
         lease: LeaseId,
         value: Bytes,
     ) -> Result<Option<First>, V3Error> {
-        let (range, lease) = (to_queue(name), self.lease_or_new(caller, lease).await?);
+        let range = to_queue(name);
+        let lease = self.lease_or_new(caller, lease).await?;
+
         let sign = if lease < 0 { "-" } else { "" };
         let id = format!("{sign}{:x}", lease.unsigned_abs());
         let put = Put {
@@ -35,11 +37,12 @@ impl Service {
             lease,
             ..Put::default()
         };
+
         let service = self.clone();
         Claim::new(Queue { service, range }, put).wait(caller).await
     }
 
-    /// Sets the value of a key that still has this create revision. Returns `None` if it has not.
+    /// Updates an election key's value if its create revision is still `created`. Returns `None` otherwise.
     pub(crate) async fn proclaim(
         &self,
         caller: &Principal,
@@ -52,7 +55,7 @@ impl Service {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded).then_some(header))
     }
 
-    /// Removes a key if it still has this create revision.
+    /// Deletes an election key if its create revision is still `created`.
     pub(crate) async fn resign(
         &self,
         caller: &Principal,
@@ -63,7 +66,7 @@ impl Service {
         Ok(self.execute(caller, op).await?.1)
     }
 
-    /// Removes the key of a lock.
+    /// Releases a lock by deleting its key.
     pub(crate) async fn unlock(&self, caller: &Principal, key: Bytes) -> Result<Header, V3Error> {
         Ok(self.execute(caller, delete(key)).await?.1)
     }
@@ -88,14 +91,14 @@ impl Service {
     }
 }
 
-/// The leaders of an election and their values, in order.
+/// A stream of an election's successive leaders and the values that they proclaim.
 pub(crate) struct Observer {
     service: Arc<Service>,
     caller: Principal,
     name: Bytes,
-    /// The watch of the leader's key; none while the leader is to be read.
+    /// The watch on the leader's key, or `None` if the leader must be looked up first.
     watches: Option<Watches>,
-    /// The values of one response of that watch.
+    /// Values received from the watch but not yet returned.
     pending: VecDeque<First>,
 }
 
@@ -116,6 +119,7 @@ impl Observer {
             if let Some(first) = self.pending.pop_front() {
                 return Ok(first);
             }
+
             let Some(mut watches) = self.watches.take() else {
                 let (leader, header) = self.wait_for_leader().await?;
                 let key = [KeyRange::single(leader.key.clone())];
@@ -123,25 +127,32 @@ impl Observer {
                 self.watches = Some(watching.await?);
                 return Ok((leader, header));
             };
-            // After a deletion, a compaction or a loss of rights, the leader is read again.
+
+            // Drop the watch after a deletion, a compaction or a loss of permission, so that the leader is looked up again.
             if let (WatchResponse::Events(_, events), header) = watches.next().await? {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
                 (self.pending).extend(values.map(|event| as_written(&event.kv, header)));
-                self.watches = (self.pending.len() == events.len()).then_some(watches);
+                let is_still_leader = self.pending.len() == events.len();
+                if is_still_leader {
+                    self.watches = Some(watches);
+                }
             }
         }
     }
 
     async fn wait_for_leader(&self) -> Result<First, V3Error> {
-        let (service, caller) = (&self.service, &self.caller);
+        let service = &self.service;
+        let caller = &self.caller;
+
         loop {
             let header = match service.first_in_queue(caller, &self.name).await? {
                 (Some(leader), header) => return Ok((leader, header)),
                 (None, header) => header,
             };
+
             let queue = [to_queue(&self.name)];
             let mut watches = service.watch_after(caller, queue, header, false).await?;
-            // The first event of an empty queue is a put.
+            // Take the first event as the new leader, because in an empty queue it can only be a put.
             if let (WatchResponse::Events(_, events), header) = watches.next().await?
                 && let Some(event) = events.first()
             {
@@ -151,7 +162,7 @@ impl Observer {
     }
 }
 
-/// Returns a version with the header of its own revision.
+/// Pairs a key version with a header for the revision at which it was written.
 fn as_written(kv: &Arc<KeyValue>, header: Header) -> First {
     let revision = kv.mod_revision;
     (kv.clone(), Header { revision, ..header })

@@ -9,13 +9,14 @@ pub(crate) enum V3Error {
     /// The store refused the operation.
     #[error(transparent)]
     Store(#[from] Error),
-    /// The caller of an open stream is no longer valid, for this reason.
+    /// The credentials of an open stream are no longer valid. The inner error says why.
     #[error(transparent)]
     LoginEnded(Error),
     /// The cluster did not confirm the operation.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
-    /// The operation may change a tracked key, and has no author. Nothing was changed; the transport runs the call again.
+    /// The operation may change a key that the history tracks, but its author has not been identified. Nothing was changed,
+    /// and the transport repeats the call with the author.
     #[error("the operation needs its author")]
     NeedsAuthor,
 }

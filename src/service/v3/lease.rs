@@ -10,18 +10,18 @@ use super::{Header, Service, V3Error};
 use crate::access::Principal;
 use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Renewals, Reply};
 
-/// Number of a call's renewals that are pending at once, if each is a write of its own.
+/// The maximum number of concurrent writes when a call renews its leases individually.
 const SINGLE_RENEWALS_MAX: usize = 64;
 
-/// The TTL of each renewed lease, which is 0 if it has ended, and the header of its renewal.
+/// The TTL and response header for each renewed lease. The TTL is 0 if the lease no longer exists.
 pub(crate) type Renewed = HashMap<LeaseId, (i64, Header)>;
 
 /// A lease as a client sees it.
 pub(crate) struct LeaseStatus {
-    /// Whole seconds until its deadline.
+    /// The whole seconds until the lease expires.
     pub(crate) remaining: i64,
     pub(crate) granted: i64,
-    /// Its keys, if they were requested.
+    /// The keys attached to the lease, or an empty list unless they were requested.
     pub(crate) keys: Vec<Bytes>,
 }
 
@@ -40,8 +40,8 @@ impl Service {
         Ok(((id, ttl_of(&reply)), header))
     }
 
-    /// Renews leases, each once however often it is named, and if possible in one entry. After a failure, the result lacks that
-    /// lease and those that follow it.
+    /// Renews leases, ignoring duplicate ids, in one log entry if possible. If a renewal fails, the result has only the leases
+    /// before it, and the error.
     pub(crate) async fn renew_all(
         &self,
         caller: &Principal,
@@ -50,6 +50,7 @@ impl Service {
         let mut seen = HashSet::new();
         let ids: Vec<LeaseId> = ids.iter().copied().filter(|id| seen.insert(*id)).collect();
         drop(seen);
+
         if ids.len() > 1 {
             let renewals = Renewals {
                 caller: caller.clone(),
@@ -57,11 +58,12 @@ impl Service {
             };
             match self.renew_together(&renewals).await {
                 Ok(renewed) => return (renewed, Ok(())),
-                // Singly, the leases before a forbidden one are still renewed, and all of them below cluster version 4.
+                // Fall back to individual renewals, which work below cluster version 4 and up to the first forbidden lease.
                 Err(V3Error::Store(_)) => {}
                 Err(error) => return (Renewed::new(), Err(error)),
             }
         }
+
         let mut renewed = Renewed::new();
         let renew = |id: LeaseId| async move { (id, self.renew(caller, id).await) };
         let mut renewals = stream::iter(ids).map(renew).buffered(SINGLE_RENEWALS_MAX);
@@ -80,7 +82,8 @@ impl Service {
             .write_v3(renewals.encode(), None)
             .await?
             .result?;
-        // A lease that exists after the entry was renewed by it, or granted since.
+
+        // Read the TTLs from the store, because any lease that still exists was just renewed or granted.
         let (leases, header) = self.inspect(|applied| Ok(applied.store.leases().clone()))?;
         let read_ttl = |id| leases.get(id).map_or(0, |lease| lease.ttl);
         let ids = renewals.leases.iter();
@@ -104,11 +107,13 @@ impl Service {
     ) -> Result<(Option<LeaseStatus>, Header), V3Error> {
         self.barrier().await?;
         self.inspect(|applied| {
-            let (store, now) = (&applied.store, applied.now());
+            let store = &applied.store;
+            let now = applied.now();
             let rights = store.rights(caller)?;
             if with_keys && !store.permits_lease(&rights, Permission::Read, id) {
                 return Err(Error::PermissionDenied);
             }
+
             let keys = store.leases().keys(id).take_while(|_| with_keys);
             Ok(store.leases().get(id).map(|lease| LeaseStatus {
                 remaining: (lease.deadline.since(now).as_secs().cast_signed()).min(lease.ttl),
@@ -126,8 +131,12 @@ impl Service {
         self.try_barrier().await?;
         let (store, header) = self.inspect(|applied| Ok(applied.store.clone()))?;
         let rights = store.rights(caller)?;
+
         let ids: Vec<LeaseId> = store.leases().by_deadline().collect();
-        if !(ids.iter()).all(|id| store.permits_lease(&rights, Permission::Read, *id)) {
+        let may_read_all = ids
+            .iter()
+            .all(|id| store.permits_lease(&rights, Permission::Read, *id));
+        if !may_read_all {
             return Err(Error::PermissionDenied.into());
         }
         Ok((ids, header))

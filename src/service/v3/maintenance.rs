@@ -1,4 +1,4 @@
-//! The operations of the service Maintenance that take time. They do not authorize their caller.
+//! The long-running operations of the v3 Maintenance service. They do not authorize their caller.
 
 use std::time::Duration;
 
@@ -10,8 +10,10 @@ use crate::cluster::MemberId;
 use crate::service::{Refused, Service};
 use crate::store::mvcc::Revision;
 
-/// The time between two requests for a leadership transfer, and the time for all of them.
+/// The interval at which a leadership transfer request is repeated.
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The timeout for a whole leadership transfer.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Service {
@@ -26,32 +28,43 @@ impl Service {
         } else {
             header.revision
         };
+
         let compacted = keyspace.compacted();
         let hash = spawn_blocking(move || keyspace.hash_at(revision)).await;
         Ok((hash.map_err(|_| Refused::Stopping)??, compacted, header))
     }
 
-    /// Frees the memory of the compacted versions, and their disk space by a snapshot. Returns whether that could be written.
+    /// Waits until compacted versions are freed from memory, and takes a snapshot to free their disk space. Returns whether
+    /// the snapshot was written.
     pub(crate) async fn defragment(&self) -> Result<bool, Refused> {
         let compacted = self.applied().store.keyspace().compacted();
         self.wait_for_sweep(compacted).await?;
         self.handle.take_snapshot().await
     }
 
-    /// Makes the voter `target` the leader. Returns whether another member led. A follower can ask only for its own
-    /// leadership, so one that is not the target leads in between.
-    pub(crate) async fn move_leader(&self, own: MemberId, target: u64) -> Result<bool, AdminError> {
+    /// Transfers leadership to the voter `target`. Returns whether the leader changed. A follower can request leadership only
+    /// for itself, so it first becomes the leader and then transfers to `target`.
+    pub(crate) async fn move_leader(
+        &self,
+        local_id: MemberId,
+        target: u64,
+    ) -> Result<bool, AdminError> {
         let target = MemberId::new(target).filter(|id| self.applied().is_voter(*id));
         let target = target.ok_or(AdminError::BadTransferee)?;
+
         let leader = || self.applied().raft_status.leader;
         let is_moved = leader() != Some(target);
         let transfer = async {
             while leader() != Some(target) {
-                self.handle
-                    .request_leader(if leader() == Some(own) { target } else { own });
+                self.handle.request_leader(if leader() == Some(local_id) {
+                    target
+                } else {
+                    local_id
+                });
                 sleep(TRANSFER_INTERVAL).await;
             }
         };
+
         timeout(TRANSFER_WAIT_MAX, transfer)
             .await
             .map_err(|_| Refused::Unanswered)?;

@@ -12,7 +12,7 @@ use crate::store::mvcc::{
     SortTarget, Txn, WatchSpec,
 };
 
-/// The first key of a queue, and the state in which it was the first.
+/// The key at the head of a queue, and the header of a revision at which it was the head.
 pub(crate) type First = (Arc<KeyValue>, Header);
 
 /// The keys of one lock or election.
@@ -22,7 +22,7 @@ pub(super) struct Queue {
     pub(super) range: KeyRange,
 }
 
-/// A key, and the one before it in its queue.
+/// A queue key and its predecessor, read at the same revision.
 pub(super) struct Position {
     pub(super) own: Arc<KeyValue>,
     pub(super) before: Option<Arc<KeyValue>>,
@@ -30,7 +30,7 @@ pub(super) struct Position {
 }
 
 impl Service {
-    /// Carries out operations as one transaction, and returns the first key of each of its `N` ranges.
+    /// Executes operations as one transaction, and returns the first key from each of its `N` range reads.
     pub(super) async fn find<const N: usize>(
         &self,
         caller: &Principal,
@@ -44,7 +44,7 @@ impl Service {
         Ok((read_firsts(result).await?, header))
     }
 
-    /// Watches ranges from the revision after a header.
+    /// Watches `ranges` for events after `header.revision`. With `no_put`, only deletions are reported.
     pub(super) async fn watch_after(
         self: &Arc<Self>,
         caller: &Principal,
@@ -69,7 +69,7 @@ impl Service {
 }
 
 impl Queue {
-    /// Returns the current position of a key; `None` if it was removed since that version.
+    /// Returns a key's current position in the queue, or `None` if it has been deleted or recreated.
     pub(super) async fn locate(
         &self,
         caller: &Principal,
@@ -84,6 +84,7 @@ impl Queue {
             .service
             .find(caller, reads.map(Op::Range).into())
             .await?;
+
         let own = own.filter(|own| own.create_revision == key.create_revision);
         Ok(own.map(|own| Position {
             own,
@@ -92,7 +93,7 @@ impl Queue {
         }))
     }
 
-    /// Waits until the key or the one before it may have changed; with `no_put`, only for a deletion.
+    /// Waits until the key or its predecessor may have changed. With `no_put`, only deletions count.
     pub(super) async fn wait_for_change(
         &self,
         caller: &Principal,
@@ -102,25 +103,28 @@ impl Queue {
         let keys = [Some(position.own), position.before].into_iter().flatten();
         let ranges: Vec<_> = keys.map(|kv| KeyRange::single(kv.key.clone())).collect();
         let watches = (self.service).watch_after(caller, ranges, position.header, no_put);
-        // After any response or failure, the next read tells what has happened.
+
+        // Discard the response or error, because the caller reads the queue again anyway.
         let _ = watches.await?.next().await;
         Ok(())
     }
 }
 
-/// Returns the first key of each range in the result of a transaction, and `None` for the rest of the `N`.
+/// Returns the first key from each range read in a transaction result, padded with `None` to `N` elements.
 pub(super) async fn read_firsts<const N: usize>(
     result: OpResult,
 ) -> Result<[Option<Arc<KeyValue>>; N], Refused> {
     let OpResult::Txn { results, .. } = result else {
         unreachable!("an operation has a result of its kind");
     };
+
     let mut found = Vec::new();
     for result in results {
         let is_long = result.is_long();
         let OpResult::Range(view) = result else {
             continue;
         };
+
         let mut read = if is_long {
             let reading = tokio::task::spawn_blocking(move || view.read());
             reading.await.map_err(|_| Refused::Stopping)?
@@ -129,11 +133,12 @@ pub(super) async fn read_firsts<const N: usize>(
         };
         found.push(read.kvs.pop());
     }
+
     let mut found = found.into_iter();
     Ok(std::array::from_fn(|_| found.next().flatten()))
 }
 
-/// Returns the read of the oldest key of a range.
+/// Builds a request for the key with the lowest create revision in `range`.
 pub(super) fn first_of(range: KeyRange) -> Range {
     by_age(range, SortOrder::Ascend)
 }

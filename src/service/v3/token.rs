@@ -1,7 +1,7 @@
 //! The tokens that `Authenticate` issues: `NAME.EXPIRY.SIGNATURE`.
 //!
-//! The key of the signature is derived from the user's password hash, which is salted and replicated. So every member
-//! accepts a token without a write to the log, and a new password or the removal of the user ends it.
+//! The signing key is derived from the user's password hash, which is salted and replicated. Every member can therefore
+//! verify a token without a write to the log. Changing the password or removing the user invalidates the token.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -16,16 +16,16 @@ use crate::access::{NO_PASSWORD, Principal, Rules, User};
 /// The lifetime of a token, in seconds.
 const LIFETIME: u64 = 3600;
 
-/// The longest pause, in seconds, after which a member still accepts an expired token that is in use there. etcd's tokens
-/// last while they are used, and many clients never authenticate again.
+/// The idle timeout of an expired token, in seconds: a member accepts the token as long as it is used there this often.
+/// etcd extends tokens on use, so many clients never authenticate again.
 const IDLE_MAX: u64 = 300;
 
-/// The number of tokens whose last use is recorded. Further ones end with their lifetime.
+/// The maximum number of tokens whose last use is tracked. Further tokens expire on time, even if they are in use.
 const IN_USE_MAX: usize = 65_536;
 
 /// The issuer and verifier of tokens.
 pub(crate) struct Tokens {
-    /// [`LIFETIME`] and [`IDLE_MAX`], unless an option sets both.
+    /// The token lifetime, in seconds. A configured TTL replaces both [`LIFETIME`] here and [`IDLE_MAX`] in `idle_max`.
     lifetime: u64,
     idle_max: u64,
     in_use: Mutex<InUse>,
@@ -34,29 +34,31 @@ pub(crate) struct Tokens {
 /// The kind of call that a token is sent with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenUse {
-    /// The renewal of leases, for which it does not expire. etcd long checked no token there, so clients do not log in again: Patroni
-    /// before 4.1 would demote its primary when it moves to another member.
+    /// A lease renewal, which accepts expired tokens. Older etcd releases check no token there, so clients do not log in again.
+    /// Patroni before 4.1 would otherwise demote its primary after switching to another member.
     Renewal,
     Other,
 }
 
-/// The tokens near or beyond their expiry.
+/// The last use of tokens that have expired or are about to.
 #[derive(Default)]
 struct InUse {
-    /// The time of the last use, by signature.
+    /// The Unix time of each token's last use, keyed by its signature.
     last_use: HashMap<Vec<u8>, u64>,
     pruned_at: u64,
 }
 
 fn derive_key(user: &User) -> Option<hmac::Key> {
-    (user.password != NO_PASSWORD).then(|| {
-        let secret = format!("oxetcd token 1 {} {}", user.password_number, user.password);
-        hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())
-    })
+    if user.password == NO_PASSWORD {
+        return None;
+    }
+
+    let secret = format!("oxetcd token 1 {} {}", user.password_number, user.password);
+    Some(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()))
 }
 
 impl Tokens {
-    /// Creates it. With `ttl`, a token ends once it was unused for that time, as in etcd.
+    /// Creates a token issuer. If `ttl` is set, a token expires after being unused for that long, as in etcd.
     pub(crate) fn new(ttl: Option<Duration>) -> Self {
         let seconds = ttl.map(|ttl| ttl.as_secs().max(1));
         Self {
@@ -73,7 +75,7 @@ impl Tokens {
         Some(format!("{claims}.{}", URL_SAFE_NO_PAD.encode(signature)))
     }
 
-    /// Returns the user of a token that is valid for this use.
+    /// Returns the user that a token identifies, or `None` if the token is not valid for `usage`.
     pub(super) fn verify(
         &self,
         (token, usage): (&str, TokenUse),
@@ -83,20 +85,21 @@ impl Tokens {
         let (claims, signature) = token.rsplit_once('.')?;
         let (name, expiry) = claims.split_once('.')?;
         let name = String::from_utf8(URL_SAFE_NO_PAD.decode(name).ok()?).ok()?;
-        let (user, signature) = (
-            rules.users.get(&name)?,
-            URL_SAFE_NO_PAD.decode(signature).ok()?,
-        );
+
+        let user = rules.users.get(&name)?;
+        let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
         hmac::verify(&derive_key(user)?, claims.as_bytes(), &signature).ok()?;
+
         let expiry: u64 = expiry.parse().ok()?;
-        let is_valid = now + self.idle_max < expiry
+        let is_far_from_expiry = now + self.idle_max < expiry;
+        let is_valid = is_far_from_expiry
             || self.record_use(signature, now < expiry, now)
             || usage == TokenUse::Renewal;
         let password = user.password_number;
         is_valid.then_some(Principal::User { name, password })
     }
 
-    /// Records the use of a token, unless it has expired and was idle. Returns whether it is valid.
+    /// Returns whether a token is unexpired or was used recently. If so, records this use, which extends the token's life.
     fn record_use(&self, signature: Vec<u8>, is_unexpired: bool, now: u64) -> bool {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |used: u64| now.abs_diff(used) <= self.idle_max;
@@ -104,11 +107,13 @@ impl Tokens {
             in_use.last_use.retain(|_, used| is_recent(*used));
             in_use.pruned_at = now;
         }
+
         let was_used = in_use
             .last_use
             .get(&signature)
             .is_some_and(|used| is_recent(*used));
-        if was_used || is_unexpired && in_use.last_use.len() < IN_USE_MAX {
+        let may_start_tracking = is_unexpired && in_use.last_use.len() < IN_USE_MAX;
+        if was_used || may_start_tracking {
             in_use.last_use.insert(signature, now);
         }
         was_used || is_unexpired

@@ -19,33 +19,34 @@ pub(crate) struct Watches {
     service: Arc<Service>,
     caller: Principal,
     stream: WatchStream,
-    /// The hash of the rules under which all watches were last authorized; `None` if they were under different ones.
+    /// The hash of the access rules under which all watches were last authorized. `None` forces a reauthorization.
     rules: Option<u64>,
-    /// Whether the caller was valid at some time. One that never was gets refusals, since it would reconnect in vain.
+    /// Whether the caller's credentials were ever valid. If not, its watches are refused but the stream stays open, because
+    /// reconnecting would not help.
     was_valid: bool,
-    /// Responses that precede the next events: at most one for each watch.
+    /// Responses to send before any further events, at most one per watch.
     queued: VecDeque<(WatchResponse, Header)>,
     is_progress_due: bool,
 }
 
-/// The next response of a stream, or its end.
+/// A stream's next response, or the error that ends the stream.
 type Next = Result<(WatchResponse, Header), V3Error>;
 
 /// A response of a stream of watches.
 #[derive(Debug)]
 pub(crate) enum WatchResponse {
-    /// Whole revisions of one watch. As in etcd, the header has the current revision, also while the watch catches up.
+    /// Events for one watch, never splitting a revision. As in etcd, the header has the current revision even during catch-up.
     Events(WatchId, Vec<WatchEvent>),
-    /// One watch, or all, have reached the header's revision.
+    /// The given watch, or every watch if `None`, has reached the header's revision.
     Progress(Option<WatchId>),
-    /// The watch has ended, because its next events are older than this compaction.
+    /// The watch has ended, because the compaction at this revision removed its next events.
     Compacted(WatchId, Revision),
-    /// The watch has ended, because its caller has lost the right to it.
+    /// The watch has ended, because the caller may no longer read its range.
     Denied(WatchId, Error),
 }
 
 impl Service {
-    /// Opens a stream without watches.
+    /// Opens an empty watch stream for the caller.
     pub(crate) fn open_stream(self: &Arc<Self>, caller: Principal) -> Watches {
         let store = &self.applied().store;
         Watches {
@@ -66,7 +67,7 @@ impl Service {
 }
 
 impl Watches {
-    /// Creates a watch. The outer error is that of its authorization.
+    /// Adds a watch to the stream. The outer error is an authorization failure; the inner error means that `spec` was rejected.
     pub(crate) async fn create(
         &mut self,
         spec: WatchSpec,
@@ -76,11 +77,14 @@ impl Watches {
             self.service.inspect(|applied| {
                 let store = &applied.store;
                 may_read(store, &self.caller, &spec.range)?;
-                self.rules.take_if(|rules| *rules != store.access_hash());
+                if self.rules.is_some_and(|hash| hash != store.access_hash()) {
+                    self.rules = None;
+                }
                 self.was_valid = true;
                 Ok(self.stream.create(store.keyspace(), spec))
             })
         });
+
         if let Err(V3Error::Store(_)) = created {
             self.check_login(&self.service.applied().store)?;
         }
@@ -89,18 +93,18 @@ impl Watches {
 
     /// Ends a watch. Returns whether there was one with this id.
     pub(crate) fn cancel(&mut self, id: WatchId) -> bool {
-        let progress = |response: &WatchResponse| matches!(response, WatchResponse::Progress(Some(of)) if *of == id);
-        self.queued.retain(|(response, _)| !progress(response));
+        let is_stale = |response: &WatchResponse| matches!(response, WatchResponse::Progress(Some(watch)) if *watch == id);
+        self.queued.retain(|(response, _)| !is_stale(response));
         self.stream.cancel(id)
     }
 
-    /// Asks for the progress of all watches, which follows the events up to the current revision.
+    /// Requests a progress notification for the whole stream. It is sent after all events up to the current revision.
     pub(crate) fn request_progress(&mut self) {
         let applied = self.service.applied();
         self.stream.request_progress(applied.store.keyspace());
     }
 
-    /// Asks for the progress of each idle watch that wants it periodically.
+    /// Schedules a progress notification for each idle watch that has asked for periodic notifications.
     pub(crate) fn notify_idle(&mut self) {
         self.is_progress_due = true;
     }
@@ -118,6 +122,7 @@ impl Watches {
         if let Some(queued) = self.queued.pop_front() {
             return Poll::Ready(Ok(queued));
         }
+
         let (synced, header) = {
             let service = self.service.clone();
             let applied = service.applied();
@@ -126,6 +131,7 @@ impl Watches {
             let latest = applied.store.keyspace();
             (self.stream.sync(latest, context.waker()), header)
         };
+
         let is_busy = self.stream.has_backlog();
         if std::mem::take(&mut self.is_progress_due) {
             let idle = self.stream.idle_watches(&synced).into_iter();
@@ -134,6 +140,7 @@ impl Watches {
         if let Some(queued) = self.queued.pop_front() {
             return Poll::Ready(Ok(queued));
         }
+
         let (response, revision) = match self.stream.next_notice(&synced) {
             Some(Notice::Events(id, events, _)) => {
                 (WatchResponse::Events(id, events), header.revision)
@@ -142,7 +149,8 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // The other tasks of this thread run between two steps. The last step tells the index that it waits.
+                    // Yield and poll again, so that a backlog does not starve other tasks. The final poll registers the waker
+                    // with the watch index.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;
@@ -151,13 +159,15 @@ impl Watches {
         Poll::Ready(Ok((response, Header { revision, ..header })))
     }
 
-    /// Ends the watches that new rules do not allow.
+    /// Cancels the watches that the caller may no longer read, if the access rules have changed.
     fn reauthorize(&mut self, store: &Store, header: Header) -> Result<(), V3Error> {
         if self.rules == Some(store.access_hash()) {
             return Ok(());
         }
+
         self.check_login(store)?;
         self.rules = Some(store.access_hash());
+
         let checked = self.stream.ranges();
         let denied: Vec<_> = checked
             .filter_map(|(id, range)| Some((id, may_read(store, &self.caller, range).err()?)))
@@ -169,7 +179,7 @@ impl Watches {
         Ok(())
     }
 
-    /// Fails if the caller is no longer valid: its password has changed, its user is gone, or it now needs a user.
+    /// Fails if the caller's login is no longer valid: the password changed, the user was removed, or a login is now required.
     fn check_login(&self, store: &Store) -> Result<(), V3Error> {
         match store.rights(&self.caller) {
             Err(error) if self.was_valid => Err(V3Error::LoginEnded(error)),
@@ -180,5 +190,9 @@ impl Watches {
 
 fn may_read(store: &Store, caller: &Principal, range: &KeyRange) -> Result<(), Error> {
     let is_permitted = store.rights(caller)?.permits(Permission::Read, range);
-    is_permitted.then_some(()).ok_or(Error::PermissionDenied)
+    if is_permitted {
+        Ok(())
+    } else {
+        Err(Error::PermissionDenied)
+    }
 }

@@ -1,15 +1,16 @@
-//! Leaving the queue of a lock or an election without harm to other calls.
+//! Withdraws an abandoned call from the queue of a lock or an election, without affecting other calls.
 //!
-//! All calls with one lease share a key, and a client that gives up and retries has several, on any members and in any order.
-//! Each writes the key, so its versions count them. The key is removed only if no call can hold it or wait on it:
+//! All calls with the same lease share one key. A client that gives up and retries has several such calls, on any members
+//! and in any order. Each call writes the key, so each version belongs to one call. The key is removed only when no call can
+//! hold it or wait on it, which is true in two cases:
 //!
-//! - **All its versions are withdrawn.** A call that leaves records its versions in [`WITHDRAWN`], unless it wrote all of
+//! - **All its versions are withdrawn.** An abandoned call records its versions in [`WITHDRAWN`], unless it wrote all of
 //!   them. A call that was granted withdraws nothing.
-//! - **It stays unclaimed at the head of the queue**, as when a member died with a call. A call that shares its key writes it
-//!   once more to take its turn. So a key that was last written while it waited has no holder. Older members and client
-//!   libraries take their turn without a write, so this needs a record of each other version as that of a waiting call.
+//! - **It stays unclaimed at the head of the queue**, as when a member dies during a call. A call that shares its key writes
+//!   it again to take its turn, so a key that has not been written since it reached the head has no holder. Older members and
+//!   client libraries skip that write, so this case applies only if every version is recorded as withdrawn or waiting.
 //!
-//! Each removal compares the revision of the last write, so it fails if another call came in between.
+//! Each removal is conditional on the key's last write revision, so it fails if another call has written in the meantime.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,44 +29,44 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time for which a shared key may be first in its queue without a call that takes its turn.
+/// How long a shared key may stay at the head of its queue, with no call claiming it, before it is removed.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a record. Without its records, a key lasts as long as its lease.
+/// The TTL of a [`Record`]. Once its records have expired, an abandoned key lasts as long as its lease.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
-/// The wait after which a call records that it waits. Most calls get their turn sooner.
+/// How long a call waits before it writes [`Record::Waiting`]. Most calls get their turn sooner, and avoid that write.
 const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay before the next attempt to withdraw while the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// A fact about a key.
+/// A replicated marker about a queue key, stored in the v2 tree under [`WITHDRAWN`].
 #[derive(Clone, Copy)]
 enum Record {
-    /// The call that wrote this version has left.
+    /// The call that wrote this version of the key was abandoned.
     Withdrawn(i64),
-    /// The call that wrote this version waits, and writes the key again to take its turn.
+    /// The call that wrote this version is waiting, and will write the key again to take its turn.
     Waiting(i64),
-    /// The key was removed as unclaimed.
+    /// The key was removed because no call claimed it at the head of the queue.
     Unclaimed,
 }
 
-/// The writes of one call since its key was created.
+/// The writes that one call has made to its queue key since the key was created.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
-    /// The write whose result has not arrived. It yields none if the key was gone.
+    /// The write in flight. It yields `None` if the key had been deleted.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
-    /// Held until they are withdrawn, so that a member that stops leaves no key behind.
+    /// A guard that delays the member's shutdown until the writes are withdrawn, so that no key is left behind.
     pub(super) stop_delay: Option<StopDelay>,
 }
 
-/// A version that a call wrote.
+/// A version of the queue key that a call wrote.
 #[derive(Clone)]
 pub(super) struct Written {
     pub(super) own: Arc<KeyValue>,
-    /// Whether the key was first in its queue at that revision.
+    /// Whether the key was at the head of its queue when this version was written.
     pub(super) is_first: bool,
     pub(super) header: Header,
 }
@@ -76,6 +77,7 @@ impl Writes {
         let Some(pending) = &mut self.pending else {
             return Ok(None);
         };
+
         let result = pending.await;
         self.pending = None;
         self.done.extend(result.iter().flatten().cloned());
@@ -84,9 +86,9 @@ impl Writes {
 }
 
 impl Queue {
-    /// Withdraws the versions of a call. It acts as root: the caller was allowed to write them, and may have lost that right.
+    /// Withdraws an abandoned call's writes. Acts as root, because the caller may have lost its write permission since.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // A snapshot that this member installs meanwhile hides the result, and with it the version.
+        // Warn if the write's result is lost, as when a snapshot is installed, because an unknown version cannot be withdrawn.
         if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
             let name = String::from_utf8_lossy(&self.range.key);
             warn!(
@@ -94,6 +96,7 @@ impl Queue {
                 "abandoned lock call not withdrawn: its key may last as long as its lease"
             );
         }
+
         while let Err(V3Error::Unavailable(refused)) = self.try_withdraw(&mut writes).await
             && refused != Refused::Stopping
         {
@@ -101,22 +104,22 @@ impl Queue {
         }
     }
 
-    /// Returns whether a key that is gone was removed as unclaimed.
+    /// Returns whether a deleted key was removed because no call claimed it.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
         self.is_recorded(kv, Record::Unclaimed)
     }
 
-    /// Keeps the record that the call which wrote this version waits, until this is dropped.
+    /// Writes and refreshes [`Record::Waiting`] for this version of the key, until the future is dropped.
     pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
-            // Without the record, the key is only kept longer.
+            // Ignore a failure, because a missing record only delays the removal of an abandoned key.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
     }
 
-    /// Returns whether each call up to this version has left, or writes the key to take its turn.
+    /// Returns whether every version of the key, up to `kv.version`, is recorded as withdrawn or waiting.
     fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
         (1..=kv.version).all(|version| {
             self.is_recorded(kv, Record::Withdrawn(version))
@@ -129,19 +132,25 @@ impl Queue {
         let Some(last) = written.last() else {
             return Ok(());
         };
-        let is_own = |version| written.iter().any(|one| one.own.version == version);
-        if (1..=last.own.version).all(is_own) && self.remove(&last.own).await? {
+
+        let is_own = |version| written.iter().any(|write| write.own.version == version);
+        let is_only_writer = (1..=last.own.version).all(is_own);
+        if is_only_writer && self.remove(&last.own).await? {
             return Ok(());
         }
-        for one in written {
-            self.record(&one.own, Record::Withdrawn(one.own.version))
+
+        for write in written {
+            self.record(&write.own, Record::Withdrawn(write.own.version))
                 .await?;
         }
-        // Of two calls that leave together, the one whose record is applied later sees both records.
+
+        // Read only after recording, so that if two calls withdraw concurrently, the later call sees both records.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
-        if (1..=own.version).all(|version| self.is_recorded(&own, Record::Withdrawn(version))) {
+        let is_fully_withdrawn =
+            (1..=own.version).all(|version| self.is_recorded(&own, Record::Withdrawn(version)));
+        if is_fully_withdrawn {
             self.remove(&own).await?;
         } else if !last.is_first {
             writes.stop_delay = None;
@@ -152,18 +161,19 @@ impl Queue {
 
     /// Removes a key that stays first in its queue for [`UNCLAIMED_MAX`], unless a call writes it after `last`.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
-        let mut are_known = false;
+        let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // The records may expire while the key waits.
-            are_known = are_known || self.has_only_known_calls(last);
+            // Remember a positive result, because the records may expire while the key is still queued.
+            are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
+
             tokio::select! {
                 biased;
                 changed = self.wait_for_change(&Principal::Root, position, false) => changed?,
                 () = tokio::time::sleep(UNCLAIMED_MAX), if is_first => {
-                    if !are_known {
+                    if !are_calls_known {
                         break;
                     }
                     self.record(last, Record::Unclaimed).await?;
@@ -174,7 +184,7 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes a key if this is its current version. Returns whether it is.
+    /// Deletes a key if `kv` is still its current version. Returns whether the key was deleted.
     async fn remove(&self, kv: &KeyValue) -> Result<bool, V3Error> {
         let written = Operand::Mod(kv.mod_revision);
         let removal = only_if(kv.key.clone(), written, delete(kv.key.clone()));
@@ -197,14 +207,16 @@ impl Queue {
     }
 }
 
-/// Returns the key in the tree for a record of a v3 key.
+/// Returns the v2 path at which a record about a v3 key is stored.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
-    let (created, key) = (kv.create_revision, encoding::hash::bytes(&kv.key));
+    let created = kv.create_revision;
+    let key = encoding::hash::bytes(&kv.key);
     let fact = match record {
         Record::Withdrawn(version) => version.to_string(),
         Record::Waiting(version) => format!("{version}-waiting"),
         Record::Unclaimed => "unclaimed".to_owned(),
     };
+
     let path = Path::parse(&format!("{WITHDRAWN}/{created}-{key:016x}-{fact}"));
     path.unwrap_or_else(|error| unreachable!("a name of letters and digits is valid: {error}"))
 }

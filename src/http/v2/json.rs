@@ -1,4 +1,4 @@
-//! JSON as Go's encoder writes it, so that responses are the same bytes as those of 0.4.6.
+//! Writes JSON as Go's encoder does, so that responses match etcd 0.4.6 byte for byte.
 //!
 //! `encode` serializes a struct. Keys and events are written by hand, with [`string`] and [`integer`], because
 //! they are most of the traffic: values are copied once, without an intermediate tree.
@@ -17,12 +17,12 @@ const HEX: &[u8; 16] = b"0123456789abcdef";
 pub(crate) fn encode(value: &impl Serialize) -> BytesMut {
     let mut out = BytesMut::with_capacity(512);
     let mut serializer = Serializer::with_formatter((&mut out).writer(), GoFormatter);
-    // Neither writing to memory nor serializing a struct of plain fields can fail.
+    // Ignore the result, because serializing a struct of plain fields to memory cannot fail.
     let _ = value.serialize(&mut serializer);
     out
 }
 
-/// Strings and numbers as Go's encoder writes them.
+/// A `serde_json` formatter that writes strings and floats as Go's encoder does.
 struct GoFormatter;
 
 impl Formatter for GoFormatter {
@@ -52,6 +52,7 @@ impl Formatter for GoFormatter {
             CharEscape::Tab => b'\t',
             CharEscape::AsciiControl(byte) => byte,
         };
+
         let text = char::from(byte).to_string();
         self.write_string_fragment(writer, &text)
     }
@@ -63,11 +64,11 @@ impl Formatter for GoFormatter {
     }
 }
 
-/// Returns whether a string is ASCII without [special](is_special) bytes: then it is copied as it is.
+/// Returns whether `text` is ASCII without [special](is_special) bytes, and so needs no escaping.
 fn is_plain(text: &[u8]) -> bool {
-    let is_other = |any, &byte: &u8| any | is_special(byte) | !byte.is_ascii();
+    let needs_escaping = |any, &byte: &u8| any | is_special(byte) | !byte.is_ascii();
     let mut pieces = text.chunks(256);
-    pieces.all(|piece| !piece.iter().fold(false, is_other))
+    pieces.all(|piece| !piece.iter().fold(false, needs_escaping))
 }
 
 /// Appends `text` as a JSON string, with quotes.
@@ -85,18 +86,19 @@ pub fn string(out: &mut BytesMut, text: &[u8]) {
     out.put_u8(b'"');
 }
 
-/// Appends a part of a JSON string, without quotes, as [`string`] does. No character is cut at its ends.
+/// Appends a fragment of a JSON string, escaped as by [`string`] but without quotes. `text` must not begin or end inside
+/// a UTF-8 character.
 pub(crate) fn string_part(out: &mut BytesMut, text: &[u8]) {
     escape(out, &lossy(text));
 }
 
-/// Appends an integer.
+/// Appends an integer in decimal.
 pub fn integer(out: &mut BytesMut, number: u64) {
     out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
 }
 
-/// Appends a float: the shortest text that is parsed to the same number, with an exponent below 1e-6 and from
-/// 1e21 on. `number` is finite.
+/// Appends a finite float as the shortest text that round-trips. Uses exponent notation for magnitudes below 1e-6 and from
+/// 1e21 on.
 fn number(out: &mut BytesMut, number: f64) {
     let size = number.abs();
     if size != 0.0 && !(1e-6..1e21).contains(&size) {
@@ -113,9 +115,9 @@ fn number(out: &mut BytesMut, number: f64) {
     }
 }
 
-/// Returns whether a byte may have to be escaped in a string. 0xe2 is the first byte of U+2028 and U+2029, and of others.
+/// Returns whether a byte may need escaping. This includes 0xe2, because U+2028 and U+2029 begin with it in UTF-8.
 ///
-/// Without branches, so that the compiler checks many bytes at once.
+/// The test is branchless, so that the compiler can vectorize loops over it.
 fn is_special(byte: u8) -> bool {
     (byte < 0x20)
         | (byte == b'"')
@@ -126,7 +128,7 @@ fn is_special(byte: u8) -> bool {
         | (byte == 0xe2)
 }
 
-/// Returns the position of the first special byte.
+/// Returns the position of the first byte that may need escaping.
 fn find_special(text: &[u8]) -> Option<usize> {
     let (pieces, _) = text.as_chunks::<32>();
     let is_plain = |piece: &&[u8; 32]| {
@@ -134,6 +136,7 @@ fn find_special(text: &[u8]) -> Option<usize> {
             .iter()
             .fold(false, |any, &byte| any | is_special(byte))
     };
+
     let plain = 32 * pieces.iter().take_while(is_plain).count();
     let at = text[plain..].iter().position(|&byte| is_special(byte))?;
     Some(plain + at)
@@ -144,6 +147,7 @@ fn escape(out: &mut BytesMut, text: &str) {
     while let Some(at) = find_special(rest) {
         let (plain, special) = rest.split_at(at);
         out.extend_from_slice(plain);
+
         let length = match special {
             [0xe2, 0x80, 0xa8, ..] => put(out, b"\\u2028", 3),
             [0xe2, 0x80, 0xa9, ..] => put(out, b"\\u2029", 3),
@@ -164,7 +168,7 @@ fn escape(out: &mut BytesMut, text: &str) {
     out.extend_from_slice(rest);
 }
 
-/// Appends `bytes`, which replace `length` bytes of the text.
+/// Appends `bytes` and returns `length`, the number of input bytes that they replace.
 fn put(out: &mut BytesMut, bytes: &[u8], length: usize) -> usize {
     out.extend_from_slice(bytes);
     length

@@ -1,4 +1,4 @@
-//! Keys and events as JSON. What is longer than one piece is made piece by piece, as the client takes it.
+//! Encodes keys and events as JSON. Large responses are generated in chunks, as the client reads them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,19 +14,20 @@ use crate::store::{
     WallTime,
 };
 
-/// The length of a piece, in bytes; the last node in it may make it longer.
+/// The target size of a response chunk, in bytes. The chunk's last node may exceed it.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// A longer value is escaped in pieces of its own.
+/// The maximum size of a value that is escaped inline. Longer values are escaped lazily, in separate chunks.
 const VALUE_BYTES_MAX: usize = PIECE_BYTES / 2;
 
-/// A listing that skips more often is made on the thread for long ones: the others wait for this one.
+/// The number of `Step::Skipped` steps after which a listing moves to the thread for long responses, so that it does not
+/// block other requests.
 const SKIPS_MAX: usize = 4;
 
-/// A JSON document.
+/// A JSON response body whose long values are escaped only as it is sent.
 #[derive(Clone)]
 pub(crate) struct Document {
-    /// The parts before `text`.
+    /// The finished parts of the document, which are sent before `text`.
     parts: VecDeque<Part>,
     text: BytesMut,
 }
@@ -38,7 +39,7 @@ enum Part {
     Value(Bytes),
 }
 
-/// The response to a read.
+/// A directory listing that is encoded incrementally.
 struct Listing {
     document: Document,
     nodes: Walk,
@@ -49,12 +50,12 @@ impl Clock {
     /// Returns the wall-clock time of a deadline.
     fn wall(&self, deadline: ClusterTime) -> Timestamp {
         let nanos = i128::from(self.zero.as_nanos()) + i128::from(deadline.as_nanos());
-        // Beyond the largest timestamp: the largest timestamp.
+        // Saturate, because a distant deadline may exceed the range of `Timestamp`.
         Timestamp::from_nanosecond(nanos).unwrap_or(Timestamp::MAX)
     }
 }
 
-/// Returns the response to a read.
+/// Encodes the response body for a read of a key or directory.
 pub(crate) fn listing(found: FoundNode, recursive: bool, clock: Clock) -> Body {
     let start = b"{\"action\":\"get\",\"node\":";
     if !found.is_directory() {
@@ -64,18 +65,20 @@ pub(crate) fn listing(found: FoundNode, recursive: bool, clock: Clock) -> Body {
         document.text.put_u8(b'}');
         return document.into_body(false);
     }
+
     let mut listing = Listing {
         document: Document::new(start, 0),
         nodes: found.walk(recursive, clock.now),
         clock,
     };
-    if listing.fill(SKIPS_MAX) && listing.document.parts.is_empty() {
+    let is_complete = listing.fill(SKIPS_MAX);
+    if is_complete && listing.document.parts.is_empty() {
         return Body::whole(listing.document.text);
     }
     Body::long(None, move || listing.next_piece())
 }
 
-/// Returns an event, without a line end.
+/// Encodes an event as JSON, without a trailing newline.
 pub(crate) fn event(event: &Event, clock: &Clock) -> Document {
     let before = event.prev_node.as_deref().map_or(0, length);
     let mut out = Document::new(b"", length(&event.node) + before);
@@ -83,12 +86,13 @@ pub(crate) fn event(event: &Event, clock: &Clock) -> Document {
     out
 }
 
-/// The last event that was sent to a watcher, as JSON: all its watchers share it.
+/// A cache of the most recently encoded event, so that all watchers of an event share one JSON body.
 #[derive(Default)]
 pub(crate) struct LastEvent(Mutex<Option<(Arc<Event>, WallTime, Bytes)>>);
 
 impl LastEvent {
-    /// Returns an event, without a line end. One that is long is made for each watcher, as the client takes it.
+    /// Returns an event's JSON, without a trailing newline. An event with a long value is not cached, but streamed to each
+    /// watcher separately.
     pub(crate) fn document(&self, event: &Arc<Event>, clock: &Clock) -> Document {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((known, zero, text)) = &*last
@@ -97,23 +101,26 @@ impl LastEvent {
         {
             return Document::shared(text.clone());
         }
+
         let document = self::event(event, clock);
         if !document.parts.is_empty() {
             return document;
         }
+
         let text = document.text.freeze();
         *last = Some((event.clone(), clock.zero, text.clone()));
         Document::shared(text)
     }
 }
 
-/// Returns the results of a transaction.
+/// Encodes the results of a transaction as JSON.
 pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document {
     let start: &[u8] = if result.succeeded {
         b"{\"succeeded\":true,\"results\":["
     } else {
         b"{\"succeeded\":false,\"results\":["
     };
+
     let mut out = Document::new(start, 0);
     for (number, event) in result.results.iter().enumerate() {
         if number > 0 {
@@ -126,8 +133,8 @@ pub(crate) fn transaction(result: &TransactionResult, clock: &Clock) -> Document
 }
 
 impl Listing {
-    /// Makes the next piece of the document, at least, unless nodes are skipped more often than `skips_max`. True if it is
-    /// complete.
+    /// Encodes nodes until a chunk is ready, or the walk has skipped more than `skips_max` times. Returns whether the listing
+    /// is complete.
     fn fill(&mut self, skips_max: usize) -> bool {
         let mut skips = 0;
         while self.document.text.len() < PIECE_BYTES && self.document.parts.is_empty() {
@@ -163,7 +170,7 @@ impl Listing {
 }
 
 impl Document {
-    /// Creates a document that begins with `start` and has values of about this length.
+    /// Creates a document that begins with `start`, and reserves space for `values` bytes of node values.
     fn new(start: &[u8], values: usize) -> Self {
         let mut text = BytesMut::with_capacity(256 + values);
         text.extend_from_slice(start);
@@ -181,11 +188,13 @@ impl Document {
         }
     }
 
-    /// Converts the document to a body. A long one has a length only if `has_length`, which costs a second pass.
+    /// Converts the document to a response body. A streamed body gets a content length only if `has_length` is set, because
+    /// computing it takes a second pass.
     pub(crate) fn into_body(mut self, has_length: bool) -> Body {
         if self.parts.is_empty() {
             return Body::whole(self.text);
         }
+
         let length = has_length.then(|| {
             let mut copy = self.clone();
             let pieces = std::iter::from_fn(|| copy.next_piece());
@@ -194,7 +203,7 @@ impl Document {
         Body::long(length, move || self.next_piece())
     }
 
-    /// Returns the next piece; none at the end.
+    /// Returns the next chunk of JSON, or `None` at the end of the document.
     pub(crate) fn next_piece(&mut self) -> Option<Bytes> {
         match self.parts.pop_front() {
             Some(Part::Text(text)) => Some(text),
@@ -203,6 +212,7 @@ impl Document {
                 if !value.is_empty() {
                     self.parts.push_front(Part::Value(value));
                 }
+
                 let mut out = BytesMut::with_capacity(piece.len() + piece.len() / 8);
                 json::string_part(&mut out, &piece);
                 Some(out.freeze())
@@ -212,7 +222,7 @@ impl Document {
         }
     }
 
-    /// Appends an event.
+    /// Appends an event as a JSON object with its action, node and previous node.
     fn event(&mut self, event: &Event, clock: &Clock) {
         self.text.extend_from_slice(b"{\"action\":\"");
         self.text.extend_from_slice(action(event.action).as_bytes());
@@ -225,13 +235,13 @@ impl Document {
         self.text.put_u8(b'}');
     }
 
-    /// Appends a node without nodes below it.
+    /// Appends a complete node object, without its children.
     fn node(&mut self, node: &NodeView, clock: &Clock) {
         self.head(node, clock);
         self.end(false, node.modified, node.created);
     }
 
-    /// Appends the beginning of a node in a listing, up to the nodes below it.
+    /// Opens a node's object in a listing, and appends the fields that precede its children.
     fn begin(&mut self, node: &NodeView, place: Place, clock: &Clock) {
         match place {
             Place::Top => {}
@@ -248,6 +258,7 @@ impl Document {
             self.text.extend_from_slice(b",\"value\":");
             self.value(value);
         }
+
         let out = &mut self.text;
         if node.directory {
             out.extend_from_slice(b",\"dir\":true");
@@ -268,6 +279,7 @@ impl Document {
         if value.len() <= VALUE_BYTES_MAX {
             return json::string(&mut self.text, value);
         }
+
         self.text.put_u8(b'"');
         self.parts.push_back(Part::Text(self.text.split().freeze()));
         self.parts
@@ -275,7 +287,7 @@ impl Document {
         self.text.put_u8(b'"');
     }
 
-    /// Appends the end of a node.
+    /// Closes a node's list of children if it has one, appends its indexes, and closes its object.
     fn end(&mut self, has_nodes: bool, modified: u64, created: u64) {
         if has_nodes {
             self.text.put_u8(b']');
@@ -286,29 +298,29 @@ impl Document {
     }
 }
 
-/// Returns the length of the value, unless it is sent in pieces.
+/// Returns the buffer space to reserve for a node's value: its length, or 0 if it is streamed separately.
 fn length(node: &NodeView) -> usize {
     let length = node.value.as_ref().map_or(0, |value| value.len());
     if length > VALUE_BYTES_MAX { 0 } else { length }
 }
 
-/// Returns the offset at which to cut `value` for a piece of about `length` bytes, so that no character is cut.
+/// Returns an offset of at most `length` at which `value` can be split without cutting a UTF-8 character.
 fn find_cut(value: &[u8], length: usize) -> usize {
-    // A character has up to four bytes, of which all but the first are of this form.
+    // Step back over up to three continuation bytes (0b10xxxxxx), because a UTF-8 character has at most four bytes.
     let continues = |at: &usize| value.get(*at).is_some_and(|byte| byte & 0xc0 == 0x80);
     let length = length.min(value.len());
     let mut cuts = (length.saturating_sub(3)..=length).rev();
     cuts.find(|at| !continues(at)).unwrap_or(length)
 }
 
-/// Appends a time as in RFC 3339: UTC, without trailing zeros of the nanoseconds.
+/// Appends a quoted RFC 3339 timestamp in UTC, without trailing zeros in the fraction.
 fn time(out: &mut BytesMut, time: Timestamp) {
     out.put_u8(b'"');
     out.extend_from_slice(time.to_string().as_bytes());
     out.put_u8(b'"');
 }
 
-/// Appends a number, unless it is zero.
+/// Appends the field prefix `name` and `number`, or nothing if the number is zero.
 fn count(out: &mut BytesMut, name: &[u8], number: u64) {
     if number != 0 {
         out.extend_from_slice(name);

@@ -1,4 +1,4 @@
-//! Parameters: from a query string and a form to a typed and validated operation.
+//! Parses the query string and form of a v2 keys request into a validated operation.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::store::{Command, Condition, Content, Interest, Path};
 /// Maximum time to live, in seconds; a longer one is rejected.
 pub const TTL_MAX: u64 = 9_223_372_036;
 
-/// Maximum number of fields of a form, and of parameters of a query string; more are rejected.
+/// Maximum number of fields in a form or a query string. A request with more is rejected.
 pub const FIELDS_MAX: usize = 64;
 
-/// The reason that a request is invalid. `reply` has the response to each.
+/// The reason that a request is invalid. The `reply` module maps each variant to a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// The query string, the form or the key cannot be parsed; the text is the reason.
@@ -28,15 +28,15 @@ pub enum Rejection {
     TooLarge(usize),
     /// The body was not received before the timeout.
     Slow,
-    /// Too many bytes of requests are being received.
+    /// The memory budget for incoming requests is exhausted.
     Exceeded(Exceeded),
-    /// The flag of this name is neither true nor false.
+    /// The named boolean parameter is neither `true` nor `false`.
     Flag(&'static str),
-    /// The time to live is not a number or out of range; the text is the operation.
+    /// The TTL is not a number or is out of range. Holds the operation's name, for the error message.
     Ttl(&'static str),
-    /// An index is not a number; the text is the operation.
+    /// An index is not a number. Holds the operation's name, for the error message.
     Index(&'static str),
-    /// `prevValue` is empty; the text is the operation.
+    /// `prevValue` is empty. Holds the operation's name, for the error message.
     PrevValue(&'static str),
     /// An update without a value and without a time to live.
     ValueOrTtl,
@@ -46,36 +46,36 @@ pub enum Rejection {
     RefreshTtl,
 }
 
-/// The operation that a request for a key asks for.
+/// A parsed and validated v2 keys request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Operation {
     /// Read a key or a directory.
     Read {
         /// The key or directory.
         path: Path,
-        /// Include all levels below, not only the next.
+        /// Whether to list all descendants, rather than only direct children.
         recursive: bool,
-        /// Include hidden nodes.
+        /// Whether to list hidden nodes, whose names begin with `_`.
         hidden: bool,
-        /// Only after everything committed before is applied here.
+        /// Whether this member must apply all committed writes before it reads.
         linearizable: bool,
     },
     /// Wait for events.
     Watch {
         /// The nodes to watch.
         interest: Interest,
-        /// Send more than one event.
+        /// Whether to keep sending events, rather than end after the first.
         stream: bool,
-        /// The index to start from; none for the next event.
+        /// The index to start from, or `None` to wait for the next event.
         since: Option<u64>,
-        /// Only after everything committed before is applied here.
+        /// Whether this member must apply all committed writes before the watch starts.
         linearizable: bool,
     },
-    /// Write.
+    /// Change the store with this command.
     Write(Command),
 }
 
-/// The known parameters, not validated; of several with the same name the first one counts.
+/// The unvalidated values of a request's known parameters. If a parameter is repeated, its first value wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Params {
     fields: [Option<Bytes>; NAMES.len()],
@@ -101,7 +101,7 @@ enum Field {
     WaitIndex,
 }
 
-/// In the order of [`Field`]: first the flags, in the order in which they are validated.
+/// The parameter names, indexed by [`Field`]. The flags come first, in the order in which they are validated.
 const NAMES: [&str; 15] = [
     "recursive",
     "sorted",
@@ -134,8 +134,8 @@ struct Flags {
 }
 
 impl Params {
-    /// Adds the parameters of a query string or of a form in the same encoding, unless they are already set: a form
-    /// is read before the query string.
+    /// Adds the parameters of a query string or URL-encoded form. Parameters that are already set keep their values, so
+    /// the form, which is read first, overrides the query string.
     ///
     /// # Errors
     ///
@@ -149,11 +149,13 @@ impl Params {
                     "more than {FIELDS_MAX} parameters"
                 )));
             }
+
             let pair = &text[start..end];
             start = end + 1;
             if pair.is_empty() {
                 continue;
             }
+
             let (name, value) = pair.split_at(memchr(b'=', pair).unwrap_or(pair.len()));
             let value = value.get(1..).unwrap_or_default();
             let name = decode(text, name)?;
@@ -171,13 +173,13 @@ impl Params {
         }
     }
 
-    /// Returns the length of the longest one, in bytes.
+    /// Returns the length of the longest parameter value, in bytes.
     pub fn longest(&self) -> usize {
         let fields = self.fields.iter().flatten();
         fields.map(Bytes::len).max().unwrap_or(0)
     }
 
-    /// Returns the operation of a request with these parameters; other methods than PUT, POST and DELETE read.
+    /// Validates the parameters and converts them to an operation. Any method other than PUT, POST and DELETE is a read.
     ///
     /// # Errors
     ///
@@ -202,6 +204,7 @@ impl Params {
                 linearizable: flags.linearizable,
             });
         }
+
         let since = match self.field(Field::WaitIndex) {
             None | Some([]) => None,
             Some(text) => Some(parse_index(text).ok_or(Rejection::Index("Watch From Index"))?),
@@ -212,7 +215,7 @@ impl Params {
                 recursive: flags.recursive,
             },
             stream: flags.stream,
-            // Zero is before the first event: the same as none.
+            // Treat `waitIndex=0` as absent, because no event has index 0.
             since: since.filter(|&since| since != 0),
             linearizable: flags.linearizable,
         })
@@ -228,20 +231,21 @@ impl Params {
                 return Err(Rejection::RefreshTtl);
             }
         }
-        let conditional = self.has(Field::PrevValue) || self.has(Field::PrevIndex);
+
+        let is_conditional = self.has(Field::PrevValue) || self.has(Field::PrevIndex);
         match flags.prev_exist {
             Some(false) => Ok(Command::Create {
                 path,
                 content: self.content(flags),
                 ttl,
             }),
-            Some(true) if !conditional && !flags.refresh => self.update(flags, path, ttl),
+            Some(true) if !is_conditional && !flags.refresh => self.update(flags, path, ttl),
             Some(true) | None if flags.refresh => Ok(Command::Refresh {
                 path,
                 condition: self.condition("CompareAndSwap")?,
                 ttl,
             }),
-            None if !conditional => Ok(Command::Set {
+            None if !is_conditional => Ok(Command::Set {
                 path,
                 content: self.content(flags),
                 ttl,
@@ -249,7 +253,7 @@ impl Params {
             exists => {
                 let mut condition = self.condition("CompareAndSwap")?;
                 if exists.is_none() {
-                    // As in etcd 2.x, on which Patroni relies: zero alone also creates the node.
+                    // Ignore `prevIndex=0`, so that it can create the node as in etcd 2.x. Patroni relies on this.
                     condition.index = condition.index.filter(|&index| index != 0);
                     if flags.dir && condition == Condition::default() {
                         let content = self.content(flags);
@@ -276,6 +280,7 @@ impl Params {
         if value.is_empty() && ttl.is_none() {
             return Err(Rejection::ValueOrTtl);
         }
+
         Ok(Command::Update {
             path,
             value: Some(value),
@@ -298,6 +303,7 @@ impl Params {
             let condition = self.condition("CompareAndDelete")?;
             return Ok(Command::CompareAndDelete { path, condition });
         }
+
         Ok(Command::Delete {
             path,
             directory: flags.dir,
@@ -313,6 +319,7 @@ impl Params {
         if self.field(Field::PrevValue).is_some_and(<[u8]>::is_empty) {
             return Err(Rejection::PrevValue(operation));
         }
+
         Ok(Condition {
             value: self.fields[Field::PrevValue as usize].clone(),
             index,
@@ -338,7 +345,8 @@ impl Params {
             None | Some([]) => return Ok(None),
             Some(text) => text,
         };
-        // A sign is allowed, as in Go's Atoi; a negative number is rejected.
+
+        // Parse as signed to accept a leading sign, as Go's Atoi does, and then reject negative numbers.
         let seconds = std::str::from_utf8(text)
             .ok()
             .and_then(|text| text.parse::<i64>().ok())
@@ -353,6 +361,7 @@ impl Params {
         self.flag(Field::Sorted)?;
         let quorum = self.flag(Field::Quorum)?;
         let consistent = self.flag(Field::Consistent)?;
+
         Ok(Flags {
             recursive,
             linearizable: quorum || consistent,
@@ -396,11 +405,12 @@ fn parse_index(text: &[u8]) -> Option<u64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Decodes a name or a value, which is a part of `whole`; one without escapes shares its bytes.
+/// URL-decodes `part`, which must be a slice of `whole`. Avoids a copy if it contains no escapes.
 fn decode(whole: &Bytes, part: &[u8]) -> Result<Bytes, Rejection> {
     if memchr2(b'%', b'+', part).is_none() {
         return Ok(whole.slice_ref(part));
     }
+
     let spaced: Vec<u8> = part
         .iter()
         .map(|&byte| if byte == b'+' { b' ' } else { byte })
@@ -422,7 +432,8 @@ pub(crate) fn percent_decode(text: &[u8]) -> Result<Vec<u8>, Rejection> {
             plain.push(byte);
             continue;
         }
-        let (Some([high, low]), Some(after)) = (after.get(..2), after.get(2..)) else {
+
+        let Some(([high, low], after)) = after.split_first_chunk::<2>() else {
             return Err(invalid_escape(after));
         };
         let (Some(high), Some(low)) = (parse_hex_digit(*high), parse_hex_digit(*low)) else {

@@ -1,4 +1,4 @@
-//! The hooks of a checkout, whose files `etcdctl render` writes below a directory on another machine.
+//! Hooks as `etcdctl render` uses them: rendered into a directory on a machine other than the target host.
 //!
 //! That machine may lack the host's users, so `user` and `owner` have no effect. The owners of the hook files do not matter.
 
@@ -18,30 +18,30 @@ use crate::host::atomic_file::{self, Attributes};
 use crate::host::target::{Missing, open_target};
 use crate::user_file;
 
-/// The permissions of a file without `mode`, as on a new host.
+/// The permissions of a rendered file whose template sets no `mode`. A new host would use the same default.
 const DEFAULT_MODE: u32 = 0o644;
 
-/// A hook from a directory or from a key.
+/// A hook that `etcdctl render` has loaded from a file or a key.
 pub(crate) struct CheckoutHook {
     pub(crate) hook: Hook,
     /// The base of relative `source` paths.
     pub(crate) directory: PathBuf,
 }
 
-/// The reason why the files of a hook are missing or refused.
+/// A failure to load a hook, or to write or check its rendered files.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckoutError {
     #[error("cannot read {0}: {1}")]
     Unreadable(String, io::Error),
-    /// The file of the hook, and its problems.
+    /// The hook file at this path is invalid.
     #[error("{}", format_problems(.0, .1))]
     Invalid(String, Vec<Problem>),
-    /// The key of the hook, and its problems.
+    /// The hook definition in this key is invalid.
     #[error("{0}: {1}")]
     InvalidKey(String, KeyHookError),
     #[error("cannot write {0}: {1}")]
     Write(PathBuf, io::Error),
-    /// The file, and the outcome of its check.
+    /// The check command failed for this rendered file, with this outcome.
     #[error("the check of {0} {1}")]
     Check(PathBuf, String),
 }
@@ -63,7 +63,7 @@ impl CheckoutHook {
         })
     }
 
-    /// Parses a hook that is the value of a key. Such a hook is strict by default.
+    /// Parses a hook definition stored in a key. Its `strict` setting defaults to true.
     pub(crate) fn from_key(api: Api, key: &str, value: &[u8]) -> Result<Self, CheckoutError> {
         let hook = parse_key_hook(api, key, value)
             .map_err(|problems| CheckoutError::InvalidKey(key.to_owned(), problems))?;
@@ -96,7 +96,7 @@ impl CheckoutHook {
         hides_output: bool,
         shutdown: &Shutdown,
     ) -> Result<(), CheckoutError> {
-        // Keep the output of a check out of stdout, which has the result of the command.
+        // Redirect the check's output, because stdout is reserved for the result of `etcdctl render`.
         let redirection = if hides_output {
             r#"exec "$@" >/dev/null 2>&1"#
         } else {
@@ -138,7 +138,7 @@ fn decode(origin: &str, bytes: io::Result<Vec<u8>>) -> Result<String, CheckoutEr
     text.map_err(|error| CheckoutError::Unreadable(origin.to_owned(), error))
 }
 
-/// Writes one file. Neither `..` nor a symbolic link leads out of `root`.
+/// Writes a rendered file below `root` and returns its absolute path. Neither `..` nor a symlink can escape `root`.
 fn write_below(root: &Path, template: &Template, text: &str) -> io::Result<PathBuf> {
     let target = open_target(root, &template.dest, Missing::Created)?;
     let target = target.ok_or(io::ErrorKind::NotFound)?;

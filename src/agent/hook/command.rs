@@ -1,6 +1,6 @@
 //! Running one command until it has ended.
 //!
-//! Each command leads its own process group, which is what a timeout ends. Its output goes to the
+//! Each command leads its own process group, so that a timeout also kills its children. Its output goes to the
 //! stdout and stderr of this process.
 
 use std::ffi::OsString;
@@ -30,11 +30,11 @@ use crate::agent::inherit::use_own_api;
 /// The exit code that `timeout(1)` returns for a command that took too long.
 const CODE_TIMED_OUT: u8 = 124;
 
-/// The exit code that a shell returns for a command that is not executable, and for one that was not found.
+/// The shell's conventional exit codes for "not executable" and "command not found".
 const CODE_NOT_EXECUTABLE: u8 = 126;
 const CODE_NOT_FOUND: u8 = 127;
 
-/// A shell adds this to the number of the signal that ended a command.
+/// The offset that a shell adds to a fatal signal's number to form the exit code.
 const CODE_SIGNALLED: i32 = 128;
 
 /// Variables of systemd's notification protocol; a command does not inherit them.
@@ -54,7 +54,7 @@ const CREDENTIALS: [&str; 10] = [
     "CREDENTIALS_DIRECTORY",
 ];
 
-/// The command of a watch.
+/// The command that a hook or `exec-watch` runs, with its environment, user and timeout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommandSpec {
     /// The command and its arguments; never empty.
@@ -72,17 +72,17 @@ pub(crate) struct CommandSpec {
 /// The environment and stdin of one run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Input {
-    /// Variables that the environment of the command's specification may override.
+    /// Default environment variables, which [`CommandSpec::environment`] may override.
     pub(super) context: Vec<(&'static str, String)>,
     /// Variables that take precedence over the command's configured environment.
     pub(super) variables: Variables,
     /// The data for the command's stdin; `None` for `/dev/null`.
     pub(super) stdin: Option<Bytes>,
-    /// The recipient of a copy of the output.
+    /// The buffer that captures the end of the command's output, for failure reports.
     pub(super) tail: Option<OutputTail>,
 }
 
-/// A command that cannot be executed at present.
+/// The reason why a command cannot currently be executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandMissing {
     /// The file exists and is not executable.
@@ -100,7 +100,7 @@ impl CommandSpec {
         first.map_or_else(String::new, |word| word.to_string_lossy().into_owned())
     }
 
-    /// Check that the command exists and is executable at present.
+    /// Checks that the command currently exists and is executable.
     ///
     /// # Errors
     ///
@@ -300,7 +300,7 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     with_original_limit(|| command.spawn())
 }
 
-/// Write the event to the command's stdin. Never returns: a command that does not read it has not failed.
+/// Writes the event to the command's stdin, ignoring errors because the command need not read it. Never completes.
 async fn write_event(input: Option<ChildStdin>, event: &[u8]) {
     if let Some(mut input) = input {
         let _ = input.write_all(event).await;

@@ -1,4 +1,4 @@
-//! The part of a hook's keys that its user may read. A key that is missing from such a part may still exist.
+//! Tracking of which watched keys a hook's user may read. A key that is absent from a partial listing may still exist.
 
 use std::collections::BTreeSet;
 
@@ -23,12 +23,12 @@ pub(crate) enum Coverage {
 }
 
 impl Coverage {
-    /// Returns whether the operator is to be warned.
+    /// Returns whether permissions hide keys in a way that warrants a warning. The usual v3 prefix permission does not.
     pub(super) fn is_partial(self) -> bool {
         !matches!(self, Self::Whole | Self::Prefix)
     }
 
-    /// Returns the keys that may be left out, for a rollout.
+    /// Returns which keys permissions may hide, in the form that rollouts use, or `None` if all keys are readable.
     pub(super) fn to_gap(self) -> Option<Gap> {
         match self {
             Self::Whole => None,
@@ -37,7 +37,7 @@ impl Coverage {
         }
     }
 
-    /// Returns the warning about the keys that are left out.
+    /// Returns a warning that names the unreadable keys, or `None` if no warning is warranted.
     pub(super) fn describe(self, subject: &Subject) -> Option<String> {
         let key = &subject.key;
         let left_out = match self {

@@ -13,7 +13,7 @@ use crate::client::{Client, Error, Get};
 /// The timeout for checking whether one candidate path has keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the warning for a hook that has no keys while another place has some.
+/// Returns a warning if `subject` has no keys, but keys exist under the other API or with a different leading slash.
 ///
 /// # Errors
 ///
@@ -44,10 +44,8 @@ pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<St
             key,
             recursive: subject.recursive,
         };
-        if other != *subject
-            && !other.key.is_empty()
-            && has_keys(client, &other).await? == Some(true)
-        {
+        let is_alternative = other != *subject && !other.key.is_empty();
+        if is_alternative && has_keys(client, &other).await? == Some(true) {
             let hook_api = subject.api.name();
             let api = api.name();
             return Ok(Some(format!(

@@ -10,7 +10,7 @@ use crate::cluster::Address;
 /// The longest variable that Linux accepts, its name included, in bytes.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 2;
 
-/// Variables for a command.
+/// The environment variables to set or unset for one run of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Variables {
     pub(super) set: Vec<(&'static str, String)>,
@@ -40,9 +40,12 @@ pub(super) fn variables(change: &Change, api: Api) -> Variables {
     let is_binary = |node: &Node| api == Api::V3 && node.value.is_none();
     let mut variables = Variables::default();
     for (name, value) in candidates {
-        if name == "ETCD_WATCH_VALUE" && event.action != "delete" && is_binary(node)
-            || name == "ETCD_WATCH_PREV_VALUE" && before.is_some_and(is_binary)
-        {
+        let has_binary_value = match name {
+            "ETCD_WATCH_VALUE" => event.action != "delete" && is_binary(node),
+            "ETCD_WATCH_PREV_VALUE" => before.is_some_and(is_binary),
+            _ => false,
+        };
+        if has_binary_value {
             variables.left_out.push((name, "not UTF-8"));
         } else if name.len() + 1 + value.len() > VARIABLE_BYTES_MAX {
             variables.left_out.push((name, "longer than 128 KiB"));

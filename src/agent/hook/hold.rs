@@ -1,6 +1,6 @@
-//! The hold of a hook that finds itself in another cluster, which lacks the keys that it has rendered.
+//! Putting a hook on hold when its cluster is replaced by a cluster that lacks the keys it has rendered.
 //!
-//! Reinstalled members found an empty cluster. To follow it would replace production files by their defaults.
+//! Reinstalled members form a new, empty cluster. Rendering from it would overwrite production files with defaults.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -23,13 +23,13 @@ pub(crate) enum AcceptError {
 }
 
 impl Hold {
-    /// Returns whether the operator has accepted this cluster for the hook with this state file.
+    /// Returns whether `etcdctl hook accept` has approved the new cluster. `state` is the path of the hook's state file.
     pub(super) fn is_accepted(&self, state: &Path) -> bool {
         fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)
     }
 }
 
-/// Sets the hold in the status of the hook with this state file, and logs its beginning and its end.
+/// Records in the hook's status whether it is on hold, and logs any change. `state` is the path of its state file.
 pub(super) fn report(
     hold: Option<&Hold>,
     name: &str,
@@ -67,8 +67,8 @@ pub(super) fn report(
     }
 }
 
-/// Lets the named hooks of a state directory follow the cluster in which they are held; without names, all held ones.
-/// Returns their names.
+/// Releases the named hooks from their hold, so that they apply the new cluster's keys. An empty `names` selects all held
+/// hooks in the state `directory`. Returns the names of the released hooks.
 pub(crate) fn accept_cluster(
     directory: &Path,
     names: &[String],

@@ -1,4 +1,4 @@
-//! Reading the keys that exist.
+//! Reading a snapshot of a hook's keys through the v2 or v3 API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 ///
-/// No member could be reached, the API refused the read, or the response is not the API's.
+/// No member could be reached, the read was refused, or the response is malformed.
 pub(super) async fn read(
     client: &Client,
     subject: &Subject,
@@ -57,7 +57,8 @@ pub(super) async fn read_tree(
     let was_permitted = may_read_all().await?;
     let (index, node) = read_node(client, subject, at_least).await?;
     let is_file = node.as_ref().is_some_and(|node| !node.dir);
-    let coverage = if is_file || was_permitted && may_read_all().await? {
+    let is_complete = is_file || (was_permitted && may_read_all().await?);
+    let coverage = if is_complete {
         Coverage::Whole
     } else {
         Coverage::Part

@@ -27,7 +27,7 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
         let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
         let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
 
-        // Another process may have replaced the file in the meantime.
+        // Retry if another process has replaced the file since it was opened, because a lock on the old file is useless.
         if !has_file_at(path, &metadata) {
             continue;
         }
@@ -44,12 +44,13 @@ fn has_file_at(path: &Path, file: &Metadata) -> bool {
     fs::metadata(path).is_ok_and(|found| found.dev() == file.dev() && found.ino() == file.ino())
 }
 
-/// Returns whether a file is open for reading, while only the caller has it open for writing, as every hook would.
+/// Returns whether the lock must belong to a mere reader: some process has the file open read-only, and the caller is the
+/// only writer. Another hook process would have opened it for writing.
 fn is_held_by_reader(file: &Metadata) -> bool {
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let processes = list(Path::new("/proc")).filter(|entry| !entry.path().is_symlink());
 
-    // The permissions of a descriptor's link show how it was opened.
+    // Classify descriptors by the mode of their `/proc` symlink, which reflects how the file was opened.
     let (writers, readers): (Vec<Metadata>, Vec<Metadata>) = processes
         .flat_map(|process| list(&process.path().join("fd")))
         .filter(|descriptor| has_file_at(&descriptor.path(), file))

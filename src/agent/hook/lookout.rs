@@ -1,4 +1,4 @@
-//! Reporting the keys that a running hook does not see, in its log and its status.
+//! Warnings, in the log and the status, about keys that a running hook cannot see.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,11 +17,11 @@ use super::subject::Subject;
 use crate::backoff::Backoff;
 use crate::client::Client;
 
-/// The first and the longest delay between two searches while a hook has no keys.
+/// The backoff range between searches for misplaced keys, while a hook finds no keys of its own.
 const SEARCH_AFTER: Duration = Duration::from_secs(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The warnings of one hook. Its task ends when it is dropped.
+/// A monitor that warns about a hook's unreadable, unusable or misplaced keys. Dropping it aborts its background task.
 pub(super) struct Lookout {
     reporter: Reporter,
     is_empty: watch::Sender<bool>,
@@ -38,7 +38,7 @@ struct Reporter {
 }
 
 impl Lookout {
-    /// Starts without warnings. Must be called in a `LocalSet`.
+    /// Clears the hook's previous warnings and spawns the search for misplaced keys. Must be called in a `LocalSet`.
     pub(super) fn start(
         name: Option<&str>,
         subjects: Vec<Subject>,
@@ -68,13 +68,13 @@ impl Lookout {
         }
     }
 
-    /// Sets whether the hook seems to have no keys.
+    /// Records whether the hook appears to have no keys, which starts or stops the search for misplaced keys.
     pub(super) fn set_empty(&self, is_empty: bool) {
         self.is_empty
             .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
     }
 
-    /// Reports the part of the keys that the user may read.
+    /// Sets or clears the warning about unreadable keys, according to `coverage`.
     pub(super) fn set_coverage(&self, coverage: Coverage) {
         self.set_unreadable(coverage.describe(&self.reporter.subjects[0]));
     }
@@ -97,7 +97,7 @@ impl Drop for Lookout {
 }
 
 impl Reporter {
-    /// Looks for keys elsewhere for as long as the hook has none.
+    /// Searches periodically under the other API and with a different leading slash, whenever the hook has no keys.
     async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
         while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
             let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
@@ -127,7 +127,7 @@ impl Reporter {
         }
     }
 
-    /// Sets a warning of the status, and logs it if it is new.
+    /// Stores `text` in the status field that `field` selects, and logs it as a warning if it has changed.
     fn warn(&self, field: fn(&mut HookStatus) -> &mut Option<String>, text: Option<String>) {
         let before = self.update(|status| std::mem::replace(field(status), text.clone()));
         if let Some(text) = text.filter(|text| before.as_ref() != Some(text)) {

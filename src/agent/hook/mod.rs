@@ -1,19 +1,17 @@
-//! Commands that run when keys change: what `etcdctl exec-watch` and `etcdctl hook` have in common.
+//! Commands that run when keys change: the implementation of `etcdctl exec-watch` and `etcdctl hook`.
 //!
-//! `run_hooks` runs the hooks of a directory, `run_watch` the watch of `exec-watch`. There are two kinds of
-//! hooks. One runs its command for each change: `run` is its watch, and the decisions are in pure modules: `queue`
-//! (which change may run now), `ledger` (which changes are handled), `relist` (what changed while the event history
-//! was cleared), `environment` (the variables of a command). The other acts on the state of the keys: `reconcile`.
+//! The entry points are `run_hooks`, for a directory of hooks, and `run_watch`, for `exec-watch`. An *event hook* (`event`)
+//! runs its command for each change. A *state hook* (`reconcile`) keeps files or a service in sync with the current keys.
 //!
-//! A hook follows the keys of its `subject` with a `watch`; `v3` reads v3 keys as paths, so that both kinds treat them like v2 keys. `coverage`
-//! tells which of them the user may read, `elsewhere` finds keys that the hook may have meant, and `lookout` reports both.
-//! `hold` keeps a hook from following a new cluster that lacks its keys.
+//! - Definitions: `schema` parses hooks, `set` loads them from files, and `source` loads them from keys.
+//! - Execution: `service` starts one `task` per hook, `command` runs a command with the variables from `environment`, and
+//!   `shutdown` handles signals.
+//! - Keys: `subject` names the watched keys, `watch` follows them, and `v3` presents v3 keys as v2-style paths.
+//! - Safeguards: `coverage` tracks which keys the user may read, `elsewhere` finds misplaced keys, and `lookout` warns about
+//!   both. `hold` keeps a hook from following a new cluster that lacks its keys.
+//! - Reporting: `status` describes what each hook is doing, and `notify` publishes it.
 //!
-//! `command` runs one command, `state` and `saver` keep the state file, `status` and `notify` report what the hooks
-//! do, `shutdown` handles signals. The files of hooks are read by `directory`, `file`, `field` and `template`.
-//! The `service` starts a `task` for each hook of its `set`, and for each one that `source` takes from keys.
-//!
-//! Nothing here prints: lines for people go through a `PrintLine` that the caller provides.
+//! This module never prints directly. Log messages go through a `PrintLine` that the caller provides.
 
 mod checkout;
 mod command;
@@ -81,10 +79,10 @@ pub(crate) use set::HookSet;
 pub(crate) use shutdown::Shutdown;
 pub(crate) use subject::{Api, Subject};
 
-/// Prints one line for people, with the name of the hook it is about.
+/// A callback that prints one log line, with the name of the hook that it concerns.
 pub(crate) type PrintLine = fn(hook: Option<&str>, text: &str);
 
-/// Sleeps until a time; without one, forever.
+/// Sleeps until `due`, or forever if it is `None`.
 async fn sleep_until(due: Option<std::time::Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due.into()).await,

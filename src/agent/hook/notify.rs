@@ -14,13 +14,13 @@ use crate::client::report::Publisher;
 use crate::host::atomic_file;
 use crate::tick::aligned_interval;
 
-/// The delay before a change of a follower is reported. Further changes within it share the report.
+/// The delay before an urgent status change is reported, so that a burst of changes shares one report.
 const FOLLOWER_DELAY: Duration = Duration::from_millis(20);
 
 /// The time between two regular reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// The name of the watch of `exec-watch`, which is not a hook.
+/// The placeholder hook name under which `exec-watch` records its status.
 pub(super) const EXEC_WATCH: &str = "";
 
 /// The status of all watches of this process.
@@ -36,7 +36,7 @@ pub(super) struct Notify {
     sent: RefCell<String>,
     /// The publisher of the status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
-    /// The signal of a change that must not wait for the regular report, such as that of a follower.
+    /// The signal to report early, for example when a service announcer is waiting for a hook's progress.
     urgent_change: tokio::sync::Notify,
 }
 
@@ -54,13 +54,13 @@ impl Notify {
         }
     }
 
-    /// Reports to the daemon of this host too.
+    /// Adds a publisher, so that the status is also sent to this host's daemon.
     pub(super) fn with_publisher(self, publisher: Publisher) -> Self {
         let publisher = Some(publisher);
         Self { publisher, ..self }
     }
 
-    /// Records that the hooks end, and whether the process was told to stop.
+    /// Marks all hooks as not running and publishes the final status. `is_stopped` means that the exit was requested.
     pub(super) async fn finish(&self, is_stopped: bool) {
         for (name, status) in self.hooks.borrow_mut().iter_mut() {
             status.process = None;
@@ -83,7 +83,7 @@ impl Notify {
         }
     }
 
-    /// Change the status of one watch.
+    /// Applies `change` to the named hook's status, creating the status if needed, and schedules it for reporting.
     pub(super) fn update<T>(&self, name: &str, change: impl FnOnce(&mut HookStatus) -> T) -> T {
         let mut hooks = self.hooks.borrow_mut();
         let status = hooks.entry(String::from(name)).or_insert_with(|| {
@@ -105,20 +105,20 @@ impl Notify {
         result
     }
 
-    /// Makes the next report come early.
+    /// Triggers a status report without waiting for the regular interval.
     pub(super) fn report_soon(&self) {
         self.urgent_change.notify_one();
     }
 
-    /// Remove the status of a hook that no longer exists.
+    /// Removes the status of a hook that no longer exists.
     pub(super) fn remove(&self, name: &str) {
         self.hooks.borrow_mut().remove(name);
         self.changed.borrow_mut().insert(String::from(name));
         self.mark_started(name);
     }
 
-    /// Report what changed, and send the watchdog's keep-alive as often as systemd asks for it. Never returns. It
-    /// shares its thread with the watches, so the keep-alive stops if one of them blocks.
+    /// Periodically reports status changes and sends systemd's watchdog keep-alive. Never returns.
+    /// This runs on the same thread as the watches, so a blocked watch trips the watchdog.
     pub(super) async fn maintain(&self) {
         if self.directory.is_none() && std::env::var_os("NOTIFY_SOCKET").is_none() {
             return std::future::pending().await;
@@ -153,7 +153,7 @@ impl Notify {
         self.publish();
     }
 
-    /// Updates the status at the daemon, and the status files.
+    /// Writes the changed status files, and sends the statuses to this host's daemon.
     fn publish(&self) {
         let Some(directory) = &self.directory else {
             return;
@@ -218,7 +218,7 @@ fn write(path: &Path, status: &HookStatus) -> io::Result<()> {
     }
 }
 
-/// Send STOPPING=1: no more events are taken.
+/// Tells systemd that the process is shutting down (`STOPPING=1`).
 pub(super) fn send_stopping() {
     send(&[NotifyState::Stopping]);
 }

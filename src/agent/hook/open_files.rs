@@ -5,13 +5,13 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The descriptors that must be free below the original limit, for a new command and for the threads that write files.
+/// The free descriptors required before the open-file limit is lowered, so that spawning and concurrent writes still work.
 const SPARE: rlim_t = 256;
 
 /// The soft limit before it was raised.
 static ORIGINAL: OnceLock<rlim_t> = OnceLock::new();
 
-/// Raises the soft limit of this process to the hard one.
+/// Raises the soft limit on open files to the hard limit, and remembers the original for child processes.
 pub(crate) fn raise_open_files() {
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
         && soft < hard
@@ -21,10 +21,11 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Starts a command with the original limit: `select` breaks above 1024 descriptors, and some programs close every possible one.
+/// Calls `spawn` under the original open-file limit, because a high limit harms some programs: `select` fails above
+/// 1024 descriptors, and closing every possible descriptor is slow.
 ///
-/// A call between fork and exec needs unsafe code, and a wrapper would hide why a command cannot start. So this process lowers
-/// its own limit for a moment, if it has descriptors to spare. All commands start on one thread.
+/// The limit of this process is lowered temporarily, if enough descriptors are free. (`pre_exec` would need unsafe code, and
+/// a wrapper program would hide spawn errors.) Calls cannot race, because all commands are spawned on one thread.
 pub(super) fn with_original_limit<T>(spawn: impl FnOnce() -> T) -> T {
     let is_lowered = lower_limit().is_some();
     let child = spawn();
@@ -40,6 +41,7 @@ fn lower_limit() -> Option<()> {
     if fs::read_dir("/proc/self/fd").ok()?.nth(most).is_some() {
         return None;
     }
+
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;
     setrlimit(Resource::RLIMIT_NOFILE, original, hard).ok()
 }

@@ -1,4 +1,4 @@
-//! The plan of a watch that runs commands.
+//! The resolved settings with which a hook or `exec-watch` runs.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use super::user::{User, UserError};
 /// The timeout of a hook's command without a `timeout` of its own.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The plan of one hook.
+/// The resolved, ready-to-run settings of a hook.
 #[derive(Clone)]
 pub(crate) enum HookPlan {
     /// An event hook, which runs its command for each change.
@@ -25,13 +25,13 @@ pub(crate) enum HookPlan {
     State(Box<StatePlan>),
 }
 
-/// One watch, and the command that runs for each change.
+/// The settings of an event hook or `exec-watch`: which keys to watch, and which command to run for each change.
 #[derive(Clone)]
 pub(crate) struct Plan {
     /// The hook's name, for messages; none for `exec-watch`.
     pub(crate) name: Option<String>,
     pub(crate) subject: Subject,
-    /// Start after this index; none for the current one. The state file takes precedence.
+    /// The index after which to start watching, or `None` for the current index. The state file takes precedence.
     pub(crate) after: Option<u64>,
     /// Whether the command runs for existing keys at start.
     pub(crate) initial: bool,
@@ -46,7 +46,7 @@ pub(crate) struct Plan {
 /// The action after the last failed attempt of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnFailure {
-    /// Continue; but a command that cannot be started ends the watch with exit code 1, as in 0.4.
+    /// Continue, unless the command cannot be started, which ends the watch with exit code 1 as in etcd 0.4.
     Unset,
     /// Print the failure and continue.
     Continue,
@@ -54,7 +54,7 @@ pub(crate) enum OnFailure {
     Stop,
 }
 
-/// A hook that cannot be started.
+/// The reason why a hook cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PlanError {
     /// The hook's file is unreadable, unsafe or invalid.
@@ -66,7 +66,7 @@ pub(crate) enum PlanError {
 }
 
 impl HookPlan {
-    /// Read the file of a hook, and make its plan. The state file is in the directory `state`.
+    /// Reads the named hook's file and builds its plan. `state` is the directory for state files.
     ///
     /// # Errors
     ///
@@ -89,16 +89,19 @@ impl HookPlan {
     ) -> Result<Self, PlanError> {
         let failed = |error| PlanError::User(name.to_owned(), error);
         let spec = CommandSpec::from_hook(hook).map_err(failed)?;
+
         if hook.is_by_state() {
             let state = state.join(format!("{name}.rendered"));
             let plan = StatePlan::new(name, hook, spec, directory, state);
             return plan.map(Box::new).map(Self::State).map_err(failed);
         }
+
         let state = state.join(format!("{name}.state"));
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
     }
 
-    /// Returns the plan for one run. For an edited hook stored in a key, the plan also depends on its last good version.
+    /// Returns a copy of the plan for starting the hook. If the hook is stored in a key and was edited, the copy is adjusted
+    /// to take over from the last good version.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 
@@ -119,7 +122,7 @@ impl HookPlan {
         }
     }
 
-    /// Returns a subject for each of its keys.
+    /// Returns all keys or subtrees that the hook watches.
     pub(crate) fn subjects(&self) -> Vec<Subject> {
         match self {
             Self::Events(plan) => vec![plan.subject.clone()],
@@ -127,7 +130,7 @@ impl HookPlan {
         }
     }
 
-    /// Returns the subject of its first key.
+    /// Returns the first key or subtree that the hook watches.
     pub(crate) fn subject(&self) -> &Subject {
         match self {
             Self::Events(plan) => &plan.subject,

@@ -1,14 +1,14 @@
-//! The errors of both APIs, as hooks tell them apart.
+//! A common error type for v2 and v3 reads, classified by how a hook should react.
 
 use super::subject::Subject;
 use crate::client::{self, Fault, v3};
 
-/// An error of reading or watching keys.
+/// A failure to read or watch keys.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
     Client(#[from] client::Error),
-    /// Never [`v3::Error::Client`].
+    /// A v3-specific error. [`v3::Error::Client`] is converted to [`Self::Client`] instead.
     #[error(transparent)]
     V3(v3::Error),
     #[error("the keys change too fast to be read from one state")]
@@ -33,12 +33,13 @@ impl ReadError {
         } else {
             ("key", subject.key.clone(), "")
         };
+
         match self {
             Self::V3(error) if error.is_without_user() => format!(
                 "{error}; set ETCDCTL_USERNAME and ETCDCTL_PASSWORD_FILE to a user who may read the {kind} {key:?}"
             ),
             Self::V3(error) if error.is_permission_denied() => {
-                // The command has the key only if no shell would interpret it.
+                // Use a placeholder unless the key is shell-safe, because the operator may paste the suggested command.
                 let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-".contains(c);
                 let is_word = key.chars().all(is_plain) && !key.starts_with('-');
                 let word = if is_word { key.as_str() } else { "KEY" };
@@ -53,7 +54,7 @@ impl ReadError {
         }
     }
 
-    /// Returns whether events are gone, so that the keys must be listed.
+    /// Returns whether the event history is no longer available, so that the hook must reread all keys.
     pub(super) fn needs_listing(&self) -> bool {
         match self {
             Self::Client(error) => error.is_history_cleared(),
@@ -66,7 +67,7 @@ impl ReadError {
     pub(super) fn oldest_index(&self) -> Option<u64> {
         match self {
             Self::Client(error @ client::Error::Api(api)) if error.is_history_cleared() => {
-                // The cause ends with `[OLDEST/REQUESTED]`.
+                // Parse the index from the error's cause, which ends with `[OLDEST/REQUESTED]`.
                 let (_, indices) = api.cause.rsplit_once('[')?;
                 indices.split_once('/')?.0.parse().ok()
             }
@@ -75,7 +76,7 @@ impl ReadError {
         }
     }
 
-    /// Returns whether the API refused the caller.
+    /// Returns whether the request failed authentication or authorization.
     pub(super) fn is_unauthorized(&self) -> bool {
         match self {
             Self::Client(error) => error.is_unauthorized(),

@@ -1,5 +1,4 @@
-//! All watches of one process: that of `exec-watch`, or the hooks of a directory. A hook starts again when its file
-//! changes.
+//! The supervisor that runs `exec-watch` or a directory of hooks, and restarts a hook when its definition changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -26,7 +25,7 @@ use crate::client::report::Publisher;
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::report::Notices;
 
-/// Run one watch until it ends, and return its exit code. Must be called in a `LocalSet`.
+/// Runs `exec-watch` until it ends, and returns its exit code. Must be called in a `LocalSet`.
 ///
 /// # Errors
 ///
@@ -39,6 +38,7 @@ pub(crate) async fn run_watch(
 ) -> Result<u8, RunError> {
     shutdown.set_grace(plan.spec.timeout.into_iter());
     let notify = Rc::new(Notify::new([String::from(EXEC_WATCH)].into_iter(), None));
+
     let watching = run(
         plan,
         client,
@@ -52,13 +52,13 @@ pub(crate) async fn run_watch(
     }
 }
 
-/// Run hooks until the shutdown. A hook that fails does not end the others. Must be called in a `LocalSet`.
+/// Runs hooks until shutdown. A failing hook does not stop the others. Must be called in a `LocalSet`.
 ///
-/// Hooks from keys use `verified_client`, which falls back on no unverified endpoint.
+/// Hooks defined in keys use `verified_client`, which never falls back to an unverified endpoint.
 ///
 /// # Errors
 ///
-/// The error of a hook that is the only named one; [`RunError::Lost`] if the task of a hook panicked.
+/// The hook's own error if `set` names exactly one hook; [`RunError::Lost`] if a hook's task panicked.
 pub(crate) async fn run_hooks(
     set: HookSet,
     mut hooks: LoadedHooks,
@@ -97,6 +97,7 @@ pub(crate) async fn run_hooks(
         tasks: JoinSet::new(),
         leaving: Rc::default(),
     };
+
     for (name, hook) in hooks {
         match hook {
             Some(hook) => service.start(&name, hook),
@@ -113,13 +114,14 @@ pub(crate) async fn run_hooks(
         result = service.run_until_stopped(shutdown) => result,
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };
+
     // Leave obsolete rollouts before exiting, because a cloud-config stops the service when it removes the last hook.
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
 }
 
-/// Adds the hooks from keys that have no local namesake.
+/// Adds the hooks defined in keys to `hooks`, skipping any that a local hook of the same name shadows.
 fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, print: PrintLine) {
     for (name, hook) in key_hooks.list() {
         if hooks.contains_key(&name) {
@@ -138,7 +140,7 @@ fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, p
     }
 }
 
-/// Reports the hooks whose files were removed while no process ran them, so that no change waits for them.
+/// Reports the hooks whose files were removed while the service was down, so that rollouts stop waiting for them.
 async fn report_removed(set: &HookSet, client: &Arc<Client>) {
     let mut hooks = status::read_all(&set.state).unwrap_or_default();
     hooks.retain(|name, hook| hook.is_removed(name));
@@ -157,14 +159,14 @@ struct RunningHook {
     /// The new version of the hook, which starts when the running version has ended.
     next: Option<LoadedHook>,
     has_ended: bool,
-    /// Whether its file was removed.
+    /// Whether the file or key that defined the hook was removed.
     is_removed: bool,
 }
 
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // A hook from a key finishes its change, unless the next version can take over all of its files.
+        // Let a hook defined in a key finish its current change, unless the next version takes over all of its files.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()
@@ -192,19 +194,19 @@ struct Service {
     /// Whether the error of a hook ends the process.
     is_single: bool,
     connection: Connection,
-    /// The connection of the hooks from keys.
+    /// The connection for hooks defined in keys, which uses only verified endpoints.
     verified: Connection,
     key_hooks: KeyHooks,
     notify: Rc<Notify>,
     print: PrintLine,
-    /// The hooks that do not run because their files were refused.
+    /// The names of the hooks that are not running because their definitions failed to load.
     refused: BTreeSet<String>,
-    /// Whether a new hook waits for the end of a removed one.
+    /// Whether a new hook is waiting for a removed hook to stop, because both write the same file.
     has_deferred_start: bool,
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
-    /// The signal that a registration in a rollout may have become obsolete.
+    /// The signal that wakes the task which unregisters this host from rollouts that it no longer takes part in.
     leaving: Rc<tokio::sync::Notify>,
 }
 
@@ -257,11 +259,12 @@ impl Service {
         }
     }
 
-    /// Updates the status of `hooks-from` and of its hooks.
+    /// Updates the status of the `hooks-from` source and of each hook defined in a key.
     fn report_key_hooks(&mut self) {
         if self.set.names.is_some() {
             return;
         }
+
         if self
             .key_hooks
             .forget_ended(|name| self.running.contains_key(name))
@@ -281,7 +284,7 @@ impl Service {
         self.key_hooks.report(&self.notify, is_settled);
     }
 
-    /// Shows a hook whose file was refused as failing, unless it still runs as it was.
+    /// Reports a hook whose definition failed to load as failing, unless its previous version is still running.
     fn refuse(&mut self, name: String) {
         let is_local = HookDirectory::has_file(&self.set.directory, &name);
         let source = if is_local {
@@ -291,7 +294,7 @@ impl Service {
         };
 
         if !self.running.contains_key(&name) && (is_local || source.is_some()) {
-            // Take its keys from its last run, so that their changes do not succeed without it.
+            // Reuse the last run's progress, which lists the hook's keys, so that changes to them do not count as applied.
             let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
             self.notify.update(&name, |status| {
                 status.directory = std::path::absolute(&self.set.directory).ok();
@@ -331,7 +334,7 @@ impl Service {
             status.source_obstacle = None;
             status.is_outdated = false;
 
-            // The report that confirms a change of the hook's key must already say that the hook has yet to apply it.
+            // Set the progress now, so that the first report of a new definition already shows it as not yet applied.
             if let HookPlan::State(plan) = &plan {
                 status.progress = Some(to_progress(plan));
             }
@@ -397,6 +400,7 @@ impl Service {
         let Some(hook) = self.running.get_mut(&name) else {
             return Ok(());
         };
+
         hook.has_ended = true;
         if hook.is_removed {
             self.running.remove(&name);
@@ -412,7 +416,8 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether a hook from a key has a file of a removed one that has yet to end, as after a rename.
+    /// Returns whether `hook` must wait because a removed hook that writes the same file is still stopping, as after a rename.
+    /// Applies only to hooks defined in keys.
     fn awaits_files(&self, hook: &Hook) -> bool {
         let mut busy = self
             .running
@@ -424,7 +429,7 @@ impl Service {
             && busy.any(|old| hook.templates.iter().any(|new| new.dest == old.dest))
     }
 
-    /// Stops the hooks that have neither a file nor a key.
+    /// Stops the hooks that are no longer defined by a file or a key.
     fn stop_removed(&mut self) {
         let exists = |name: &str| {
             HookDirectory::has_file(&self.set.directory, name)
@@ -459,8 +464,8 @@ impl Service {
         }
     }
 
-    /// Read the files again: start new hooks, restart changed ones, and stop removed ones. A hook whose file has
-    /// errors keeps running as it was.
+    /// Reloads all definitions, then starts new hooks, restarts changed hooks and stops removed hooks.
+    /// A hook whose new file is invalid keeps running its previous version.
     fn reload(&mut self) {
         self.leaving.notify_one();
         let print = self.print;
@@ -469,6 +474,7 @@ impl Service {
         let Some(mut loaded) = self.set.load(report) else {
             return;
         };
+
         HookDirectory::warn_of_misnamed(&self.set.directory, print);
         add_key_hooks(&mut loaded, &self.key_hooks, &self.set, print);
         self.stop_removed();

@@ -34,17 +34,17 @@ pub(crate) struct LoadedHook {
 }
 
 impl LoadedHook {
-    /// Returns the API of its keys.
+    /// Returns whether the hook reads its keys through the v2 or the v3 API.
     pub(crate) fn api(&self) -> Api {
         self.hook.api
     }
 }
 
-/// Hooks by name; `None` for one whose file was refused.
+/// Hooks by name. The value is `None` if the hook's definition failed to load.
 pub(crate) type LoadedHooks = BTreeMap<String, Option<LoadedHook>>;
 
 impl HookSet {
-    /// Read the files of the hooks, and report each error to `refuse`. None if the directory cannot be used.
+    /// Reads the hook files, passing each error to `refuse`. Returns `None` if the directory itself is unusable.
     pub(crate) fn load(&self, mut refuse: impl FnMut(PlanError)) -> Option<LoadedHooks> {
         let hooks = HookDirectory::open(&self.directory);
         let hooks = hooks.map_err(|error| refuse(PlanError::File(error))).ok()?;
@@ -68,8 +68,9 @@ pub(super) struct Changes {
     directory: PathBuf,
     hangup: Signal,
     clock: Interval,
-    /// The files as they were read, and as they were at the last poll.
+    /// The signature of the hook files at the last reload.
     read: Vec<String>,
+    /// The signature of the hook files at the last poll.
     last: Vec<String>,
 }
 
@@ -85,7 +86,7 @@ impl Changes {
         })
     }
 
-    /// Resolves when the files are to be read, and returns whether SIGHUP asked for it. Cancel safe.
+    /// Waits until the hook files need reloading, and returns whether SIGHUP was the cause. Cancel safe.
     pub(super) async fn next(&mut self) -> bool {
         loop {
             tokio::select! {

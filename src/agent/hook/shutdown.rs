@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM, and the stages of stopping.
+//! Graceful shutdown on SIGINT and SIGTERM, escalating in stages.
 
 use std::io;
 use std::time::Duration;
@@ -8,10 +8,10 @@ use tokio::sync::watch;
 
 use super::notify;
 
-/// Grace period of a command after SIGTERM; then it gets SIGKILL.
+/// The time that a command has to exit after SIGTERM, before it gets SIGKILL.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 
-/// Grace period of commands without a timeout after the first signal.
+/// The time that running commands have to finish at shutdown, if no timeout is configured.
 const GRACE: Duration = Duration::from_secs(30);
 
 /// The stage of the shutdown.
@@ -19,7 +19,7 @@ const GRACE: Duration = Duration::from_secs(30);
 pub(super) enum Stage {
     /// No signal was received.
     Running,
-    /// A state hook begins no further change, but finishes the present one and its rollback. No signal causes this stage.
+    /// The hook was removed or replaced. It finishes its current change, including any rollback, but starts no new change.
     Retiring,
     /// No more commands are started; those that run may finish.
     Stopping,
@@ -29,16 +29,17 @@ pub(super) enum Stage {
     Killing,
 }
 
-/// Listens for signals and keeps the stage.
+/// A handle to the signal listener, which publishes the current shutdown stage.
 pub(crate) struct Shutdown {
     grace: watch::Sender<Duration>,
     pub(super) stage: watch::Receiver<Stage>,
 }
 
 impl Shutdown {
-    /// Listen for SIGINT and SIGTERM from now on. After the first signal no more commands are started; those
-    /// that run may finish within the grace period. After it, or at the second signal, they get SIGTERM, and
-    /// after [`KILL_AFTER`], or at the third signal, SIGKILL. Must be called in a runtime.
+    /// Starts listening for SIGINT and SIGTERM. Must be called in a Tokio runtime.
+    ///
+    /// The first signal prevents new commands from starting. Running commands get SIGTERM after the grace period or at the
+    /// second signal, and SIGKILL after a further [`KILL_AFTER`] or at the third signal.
     ///
     /// # Errors
     ///
@@ -48,17 +49,20 @@ impl Shutdown {
         let mut terminate = signal(SignalKind::terminate())?;
         let (grace, grace_of_task) = watch::channel(GRACE);
         let (sender, stage) = watch::channel(Stage::Running);
+
         tokio::spawn(async move {
             either(&mut interrupt, &mut terminate).await;
             notify::send_stopping();
             sender.send_replace(Stage::Stopping);
+
             let grace = *grace_of_task.borrow();
             for (limit, next) in [(grace, Stage::Terminating), (KILL_AFTER, Stage::Killing)] {
-                // The next stage begins at the next signal or when the time is up.
+                // Ignore the result, because both another signal and the timeout escalate to the next stage.
                 let _ = tokio::time::timeout(limit, either(&mut interrupt, &mut terminate)).await;
                 sender.send_replace(next);
             }
-            // The sender must outlive every receiver of the stage.
+
+            // Keep the sender alive forever, so that receivers never see a closed channel.
             std::future::pending::<()>().await;
         });
         Ok(Self { grace, stage })
@@ -70,7 +74,7 @@ impl Shutdown {
         let _ = stage.wait_for(|stage| *stage >= Stage::Stopping).await;
     }
 
-    /// Set the grace period to the longest of these timeouts; without any it stays at 30 seconds.
+    /// Sets the shutdown grace period to the longest of `timeouts`. Leaves it unchanged if there are none.
     pub(crate) fn set_grace(&self, timeouts: impl Iterator<Item = Duration>) {
         if let Some(longest) = timeouts.max() {
             self.grace.send_replace(longest);

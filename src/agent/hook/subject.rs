@@ -16,13 +16,13 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// Returns this subject, followed by one like it for each further key.
+    /// Returns this subject, followed by a subject with the same API and `recursive` setting for each key in `more`.
     pub(crate) fn with_keys(&self, more: &[String]) -> Vec<Self> {
         let keys = [&self.key].into_iter().chain(more).cloned();
         keys.map(|key| Self { key, ..*self }).collect()
     }
 
-    /// Returns whether a watch of it reports the changes of a key, spelled as in the store.
+    /// Returns whether a watch of this subject reports changes to `key`, which must be in the store's canonical form.
     pub(crate) fn has_key(&self, key: &str) -> bool {
         let below = key.strip_prefix(self.key.trim_end_matches('/'));
         let is_visible =
@@ -44,8 +44,8 @@ impl fmt::Display for Subject {
 }
 
 impl Api {
-    /// Returns the key that a user has named, without a trailing slash; none if it is a v3 key and not a clean path. In v3,
-    /// `a` and `/a` are different keys.
+    /// Normalizes a user-supplied key, removing trailing slashes. Returns `None` for a v3 key that is not a clean path.
+    /// Only v2 keys gain a leading slash, because `a` and `/a` are different keys in v3.
     pub(crate) fn to_key(self, text: &str) -> Option<String> {
         match (self, text.trim_end_matches('/')) {
             (Self::V2, _) | (Self::V3, "") => Some(format!("/{}", text.trim_matches('/'))),
@@ -53,13 +53,14 @@ impl Api {
         }
     }
 
-    /// Returns whether a key that a user has named stands for the keys below it, as one with a trailing slash does in v3.
+    /// Returns whether a user-supplied key denotes a prefix, which in v3 is marked by a trailing slash.
     pub(crate) fn is_prefix(self, text: &str) -> bool {
         self == Self::V3 && text.ends_with('/')
     }
 }
 
-/// Returns whether a key is UTF-8 text between single slashes, with no name `.` or `..`. The leading slash is optional.
+/// Returns whether `key` is a clean path: no NUL, no empty, `.` or `..` segment, and at most `DEPTH_MAX` segments.
+/// The leading slash is optional.
 pub(super) fn is_clean(key: &str) -> bool {
     let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
     !key.contains('\0')

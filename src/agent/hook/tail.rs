@@ -1,4 +1,4 @@
-//! The last output of a command, which explains a failure. All output still reaches the stdout and stderr of this process.
+//! Capture of a command's last output, for failure reports. All output still reaches this process's stdout and stderr.
 
 use std::io::{self, Write};
 use std::process::Stdio;
@@ -11,13 +11,13 @@ use tokio::sync::watch;
 
 use crate::fleet::rollout::OUTPUT_BYTES_MAX;
 
-/// The number of lines that are reported.
+/// The maximum number of output lines in a failure report.
 const LINES_MAX: usize = 10;
 
 /// The maximum wait for remaining output after the command has exited.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// The end of stdout and stderr together. Clones share it.
+/// A buffer with the last bytes of a command's combined stdout and stderr. Clones share the buffer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OutputTail(Arc<Mutex<Vec<u8>>>);
 
@@ -29,7 +29,7 @@ impl OutputTail {
         tail.drain(..excess);
     }
 
-    /// Removes the output, and returns its last lines.
+    /// Empties the buffer and returns its last lines.
     pub(super) fn take(&self) -> String {
         let bytes = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let text = String::from_utf8_lossy(&bytes);

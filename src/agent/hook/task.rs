@@ -1,4 +1,4 @@
-//! The task of one hook, which starts the hook again after an error.
+//! The task that runs one hook and restarts it after an error.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -15,10 +15,10 @@ use super::reconcile::{self, Feeds};
 use super::shutdown::Stage;
 use crate::client::Client;
 
-/// The delay before a hook starts again whose state file cannot be used, or whose watch was refused.
+/// The delay before restarting a hook after an error, such as an unusable state file or a refused watch.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A client, and the feeds that hooks share through it.
+/// A cluster client, and the key subscriptions that state hooks share over it.
 #[derive(Clone)]
 pub(super) struct Connection {
     pub(super) client: Arc<Client>,
@@ -34,19 +34,19 @@ impl Connection {
     }
 }
 
-/// One hook, and the parts of the service that it uses.
+/// The settings and shared service handles needed to run one hook.
 pub(super) struct HookTask {
     pub(super) name: String,
     pub(super) plan: HookPlan,
     pub(super) is_from_key: bool,
-    /// Whether its error ends the process.
+    /// Whether this is the only hook that was requested by name, so that its error ends the process.
     pub(super) is_single: bool,
     pub(super) directory: PathBuf,
     pub(super) state: PathBuf,
     pub(super) connection: Connection,
     pub(super) stage: watch::Receiver<Stage>,
     pub(super) notify: Rc<Notify>,
-    /// The signal that a registration in a rollout may have become obsolete.
+    /// The signal that wakes the task which unregisters this host from rollouts that it no longer takes part in.
     pub(super) leaving: Rc<tokio::sync::Notify>,
     pub(super) print: PrintLine,
 }
@@ -61,7 +61,7 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // A new version has passed in the rollout of the previous one, and now takes its own.
+                // The edited hook has succeeded under its previous version's rollout, so restart it under its own rollout.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

@@ -16,7 +16,7 @@ pub(crate) struct User {
     group: u32,
     home: String,
     shell: String,
-    /// Whether it is not the user of this process.
+    /// Whether this user differs from the user of the current process.
     pub(super) is_other: bool,
 }
 

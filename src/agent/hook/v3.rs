@@ -12,24 +12,24 @@ use crate::client::v3::{Error, Watch, WatchEvent, prefix_end};
 use crate::proto::{KeyValue, RangeRequest, WatchCreateRequest};
 use crate::user_file::excerpt;
 
-/// The number of different warnings of one hook; further ones are dropped.
+/// The maximum number of distinct warnings per hook. Further warnings are dropped.
 const WARNINGS_MAX: usize = 100;
 
-/// The time between two checks of the permissions of a user who may read only a part of the keys.
+/// The interval for polling permissions while the user may read only some of the watched keys.
 const RECHECK_AFTER: Duration = Duration::from_secs(3);
 
 /// The keys of a hook at one revision.
 pub(super) struct Range {
     pub(super) index: u64,
     pub(super) keys: Vec<KeyValue>,
-    /// The number of keys in the range, with those that are not below the hook's key.
+    /// The number of keys in the raw byte range, including siblings such as `/a-b` when the hook watches `/a`.
     pub(super) count: usize,
     pub(super) coverage: Coverage,
     /// Whether it is certain that permissions hide none of the hook's keys.
     pub(super) is_whole: bool,
 }
 
-/// The warnings of a hook so far, each once. A clone shares them.
+/// A hook's deduplicated warnings, in order of occurrence. Cloning is cheap (copy on write).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Warnings(Arc<Vec<String>>);
 
@@ -57,7 +57,7 @@ impl Warnings {
     }
 }
 
-/// Returns whether a key of the range is the hook's key or below it: the range of `/a` also has `/a-b`.
+/// Returns whether `key` is the watched key or a descendant. The byte range for `/a` also contains siblings like `/a-b`.
 pub(super) fn is_within(subject: &Subject, key: &[u8]) -> bool {
     let rest = key.strip_prefix(subject.key.trim_end_matches('/').as_bytes());
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
@@ -85,7 +85,7 @@ pub(super) fn has_nul(key: &str, warnings: &mut Warnings) -> bool {
     has_nul
 }
 
-/// Returns the text of a key that has a place in a tree; warns if it is not a clean path.
+/// Returns `key` as text if it is a clean UTF-8 path. Otherwise adds a warning and returns `None`.
 pub(super) fn to_path<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k str> {
     let path = str::from_utf8(key).ok().filter(|key| is_clean(key));
     if path.is_none() {
@@ -99,7 +99,7 @@ pub(super) fn to_path<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k 
     path
 }
 
-/// Reads the keys of a hook at a revision; at the current one for 0.
+/// Reads a hook's keys at `revision`, where 0 means the current revision.
 pub(super) async fn read(
     client: &Client,
     subject: &Subject,
@@ -162,7 +162,7 @@ pub(super) async fn count_if_unwritten(
     Ok(response.count.try_into().ok())
 }
 
-/// Returns whether the user sees any key of a subject.
+/// Returns whether `subject` has any key that the user may read.
 pub(super) async fn has_keys(client: &Client, subject: &Subject) -> Result<bool, Error> {
     let [exact, below] = to_ranges(subject);
     match count(client, &exact).await {
@@ -206,7 +206,7 @@ async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest,
     )
 }
 
-/// Returns the range of the hook's key, and that of the keys below it.
+/// Returns two range requests: one for exactly the watched key, and one for its descendants.
 fn to_ranges(subject: &Subject) -> [RangeRequest; 2] {
     let prefix = format!("{}/", subject.key.trim_end_matches('/'));
     let exact = RangeRequest {
@@ -256,20 +256,20 @@ async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Cov
     }
 }
 
-/// A watch of the range of a hook.
+/// A v3 watch that first determines the widest key range that the user may read, and then follows it.
 pub(super) enum RangeWatch {
     Starting(BoxFuture<'static, Result<Self, Error>>),
     Running(Box<RunningWatch>),
     Failed(Error),
 }
 
-/// A watch whose range is known.
+/// A started v3 watch over the key range that the user may read.
 pub(super) struct RunningWatch {
     client: Arc<Client>,
     subject: Subject,
     watch: Watch,
     pub(super) coverage: Coverage,
-    /// The error that ends the watch if its range is no longer the widest.
+    /// A future that yields an error when the user's readable range changes, to end the watch.
     outdated: BoxFuture<'static, Error>,
 }
 
@@ -284,9 +284,9 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // No listing follows a resumed watch, so look for a wider range here.
-        let may_widen =
-            self.coverage.is_partial() || self.coverage == Coverage::Prefix && self.is_continuous();
+        // Check for newly granted permissions here, because a resumed watch does not reread the keys.
+        let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
+        let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {
             let client = Arc::clone(&self.client);
             self.outdated = Box::pin(wait_for_other_rights(
@@ -300,7 +300,7 @@ impl RunningWatch {
 }
 
 impl RangeWatch {
-    /// Prepares a watch from revision `since` on; from now on for 0.
+    /// Creates a watch from revision `since`, where 0 means from now. It connects on the first call to [`Self::next`].
     pub(super) fn new(client: Arc<Client>, subject: Subject, since: u64, prev_kv: bool) -> Self {
         Self::Starting(Box::pin(async move {
             let (range, coverage) = find_range(&client, &subject).await?;

@@ -17,7 +17,7 @@ pub(super) enum Watch {
     V3(RangeWatch),
 }
 
-/// An item of a watch. For v3, each index is a revision.
+/// A notification from a v2 or v3 watch. For v3, each index is a revision.
 pub(super) enum Update {
     /// A member at `index` accepted the watch. Each change from `since` on follows.
     Established {
@@ -26,16 +26,16 @@ pub(super) enum Update {
         since: u64,
     },
     Changes(Changes),
-    /// There are no more changes up to this index.
+    /// All changes up to this index have been delivered.
     Progress(u64),
-    /// No member can be watched, for this cause; all are retried.
+    /// The watch was interrupted for this reason, and is trying to reconnect to any member.
     Lost(String),
 }
 
-/// The next changes of a watch.
+/// The changes delivered by one watch response.
 pub(super) enum Changes {
     V2(Arc<Change>),
-    /// The events of whole revisions.
+    /// All events of one or more v3 revisions. A revision is never split.
     V3(Vec<proto::Event>),
 }
 
@@ -53,12 +53,12 @@ impl Changes {
 }
 
 impl Watch {
-    /// Starts a watch from index `since` on, whose changes have the previous values.
+    /// Starts a watch at index `since`. Its events include each key's previous value.
     pub(super) fn since(client: &Arc<Client>, subject: &Subject, since: u64) -> Self {
         Self::start(client, subject, Some(since), true)
     }
 
-    /// Starts a watch from the current index on, whose changes may lack the previous values.
+    /// Starts a watch at the current index. Its events may omit previous values.
     pub(super) fn from_now(client: &Arc<Client>, subject: &Subject) -> Self {
         Self::start(client, subject, None, false)
     }
@@ -76,12 +76,13 @@ impl Watch {
         }
     }
 
-    /// Returns whether it follows other keys than a listing has. A v3 watch keeps its range when the user gains a permission.
+    /// Returns whether the watch covers a different key range than a listing with coverage `listed`.
+    /// This happens because a v3 watch keeps its range when the user gains a permission.
     pub(super) fn differs_from(&self, listed: Coverage) -> bool {
         matches!(self, Self::V3(RangeWatch::Running(running)) if running.coverage != listed)
     }
 
-    /// Returns whether the last item is an `Established` after which a listing would have nothing that the events lack.
+    /// Returns whether the watch has just been re-established without missing any change, so that the keys need no reread.
     pub(super) fn is_continuous(&self) -> bool {
         match self {
             Self::V2(watch) => watch.is_continuous(),
@@ -99,7 +100,7 @@ impl Watch {
     }
 }
 
-/// Returns the subject of a v2 watch.
+/// Converts `subject` to the v2 client's watch parameters, starting at index `since`.
 pub(super) fn to_v2(subject: &Subject, since: Option<u64>) -> v2::WatchSubject {
     v2::WatchSubject {
         key: subject.key.clone(),

@@ -1,5 +1,5 @@
-//! Reading what a watch has missed. Every change that the member still has remains an event; a listing stands only for the
-//! older ones.
+//! Recovery of the changes that a watch has missed. Changes still in the member's history are replayed as events.
+//! Older changes are inferred from a listing of the keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::agent::hook::{listing, v3};
 use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
 use crate::client::{Client, Error};
 
-/// The time without events after which the member is asked whether more are due.
+/// The idle time during history replay after which the member is asked whether any events remain.
 const PROBE_AFTER: Duration = Duration::from_millis(10);
 
 /// The timeout for reading the history.
@@ -26,16 +26,16 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of attempts to read the history while new writes evict its oldest events.
 const ATTEMPTS_MAX: usize = 6;
 
-/// The changes after a gap.
+/// The data from which changes are recovered after a gap in the event history.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The v2 events up to the index of the listing, which exempts their keys.
+    /// The v2 events still in the history, up to the listing's index. Their keys are excluded from the listing's changes.
     pub(super) events: Vec<Item>,
-    /// Whether the listing exempts the keys of the later v3 changes that are handled already.
+    /// Whether the listing excludes the v3 keys that have a newer change which was already handled out of order.
     pub(super) exempts_ahead: bool,
 }
 
-/// Lists the keys for a comparison with the ledger. The known keys that may not be read are exempt.
+/// Lists the keys for comparison with the ledger. Unreadable keys are excluded, so that they do not appear deleted.
 pub(super) async fn list(
     client: &Client,
     subject: &Subject,
@@ -45,8 +45,8 @@ pub(super) async fn list(
     exempt_unreadable(client, subject, ledger, listing).await
 }
 
-/// Reads the changes after a gap that ends before the index `oldest`, if that is known. Returns none if the member no longer has
-/// that revision.
+/// Reads the changes missed in a history gap. `oldest` is the oldest index that the member retains, if known.
+/// Returns `None` if that revision has been compacted in the meantime.
 pub(super) async fn read(
     client: &Arc<Client>,
     subject: &Subject,
@@ -74,7 +74,8 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The user may no longer read the last of these changes. They run again, but nothing undoes them.
+                        // On timeout (the awaited event may have become unreadable), exempt the keys known at a later revision.
+                        // Their commands run again, but the older listing cannot undo them.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -106,7 +107,8 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the keys of the v3 changes after a revision that are handled already. The ledger has no trace of a deleted one.
+/// Returns the keys of the already handled v3 changes after revision `reached`. Replays the history to find them,
+/// because the ledger does not record deleted keys.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -131,7 +133,7 @@ async fn read_keys_ahead(
     Ok(keys)
 }
 
-/// Lists the keys for [`Listing::missed`]: those whose removal the watch may still deliver are exempt.
+/// Lists the keys for [`Listing::missed`], exempting any missing key whose removal the watch may still deliver.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,

@@ -1,4 +1,4 @@
-//! The changes of a hook's keys in either API, in one form: that of v2 events.
+//! Conversion of v2 and v3 watch responses to a common representation, the v2 event.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::client::Event;
 use crate::client::watch::Change;
 use crate::proto::{self, EventType, KeyValue};
 
-/// The next changes, which are all up to `index`, and warnings about those that were left out.
+/// The changes from one watch response, complete up to `index`, with warnings about omitted keys.
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     pub(super) index: u64,
@@ -29,6 +29,7 @@ impl Batch {
             Changes::V2(change) => change,
             Changes::V3(events) => return from_events(&events, subject),
         };
+
         let index = change.event.node.modified_index;
         Self {
             items: vec![Item::new(index, change)],
@@ -39,8 +40,10 @@ impl Batch {
     }
 }
 
-/// Converts the events of whole revisions. The hook's own key has place 0 and those below it count from 1, so that a place
-/// does not depend on the range that the user may read.
+/// Converts the v3 events of complete revisions to a batch, numbering the events within each revision (`place`).
+///
+/// The watched key is always number 0 and its descendants count from 1, so the numbers do not depend on whether the user
+/// may read the watched key itself.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
     let mut items = Vec::new();
     let mut omitted = Vec::new();

@@ -1,11 +1,11 @@
 //! The record of handled changes. This module does no I/O.
 //!
-//! The ledger has the index up to which every change is handled, the positions above it that are handled, and
-//! the keys that existed at that point with the index of their last change. After a gap in the event history,
-//! comparing these keys with the tree shows what changed and what was removed.
+//! A change's *position* is its v2 index or v3 revision. The ledger records the position up to which every change is
+//! handled, the later positions that were handled out of order, and the last handled version of each existing key. After
+//! a gap in the event history, comparing these versions with the current keys shows what changed and what was removed.
 //!
-//! In v3 a position is a revision, which may have several events. Until all are handled, the ledger has the places of those
-//! that are.
+//! A v3 revision may have several events, each numbered by its *place*. Until the whole revision is handled, the ledger
+//! records the places of its handled events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -20,20 +20,20 @@ use crate::agent::hook::subject::{Api, Subject};
 use crate::client::Node;
 use crate::client::watch::Change;
 
-/// The keys that exist, each as it was handled.
+/// The last handled version of each existing key.
 pub(crate) type KnownKeys = BTreeMap<String, Version>;
 
-/// One state of a key.
+/// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// The index of its last change; 0 if that was in another cluster.
+    /// The key's modification index, or 0 if the key was last seen in a previous cluster.
     pub(crate) index: u64,
-    /// The digest of its value; none for a directory, and in state files of earlier releases.
+    /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
     pub(crate) digest: Option<u64>,
 }
 
 impl Version {
-    /// Returns the version of a node.
+    /// Returns the node's modification index and, unless it is a directory, the digest of its value.
     pub(crate) fn of(node: &Node) -> Self {
         let value = node.value.as_deref().unwrap_or_default();
         Self {
@@ -42,7 +42,7 @@ impl Version {
         }
     }
 
-    /// Returns the version of a v3 key. A value that is not UTF-8 is only in the JSON of its node.
+    /// Returns the version of a v3 key. A non-UTF-8 value is read from `json`, because `node` cannot hold it.
     pub(super) fn of_v3(node: &Node, json: &Value) -> Self {
         let encoded = json["valueBase64"].as_str();
         match encoded.and_then(|text| STANDARD.decode(text).ok()) {
@@ -67,19 +67,18 @@ impl From<u64> for Version {
 /// The handled changes of one watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// Every change up to this index is handled.
+    /// The index up to which every change is handled.
     handled: u64,
-    /// Positions above `handled` that are handled.
+    /// The indices above `handled` whose changes were handled out of order.
     above: BTreeSet<u64>,
-    /// The handled events of revisions that are handled in part: the revision, and the place in it.
+    /// The handled events of partly handled v3 revisions, as (revision, event number within the revision).
     places: BTreeSet<(u64, u64)>,
-    /// Positions that are taken and not handled yet, with their number of changes: after a gap in the
-    /// history several changes share one position.
+    /// The number of pending changes at each index. Changes found by a single listing share an index.
     open: BTreeMap<u64, usize>,
-    /// The last position that was taken or skipped.
+    /// The highest index that was accepted for handling or skipped.
     taken: u64,
     known: KnownKeys,
-    /// The id of the cluster these indices are from, if a member has told it.
+    /// The ID of the cluster that the ledger's indices belong to, if known.
     cluster: Option<String>,
 }
 
@@ -90,12 +89,12 @@ pub(crate) enum KeyUpdate {
     Set(String, Version),
     /// The key and all keys below it were removed.
     Removed(String),
-    /// The v3 key was removed; those below it stay.
+    /// A single v3 key was deleted, without affecting the keys below it.
     Deleted(String),
 }
 
 impl KeyUpdate {
-    /// Returns the effect of removing a key.
+    /// Returns the update for removing `key`, which is recursive in v2 but not in v3.
     pub(crate) fn from_removal(key: String, api: Api) -> Self {
         match api {
             Api::V2 => Self::Removed(key),
@@ -153,11 +152,11 @@ impl Ledger {
 
     /// Returns whether `cluster` is known to differ from the ledger's cluster, so that indices are not comparable.
     pub(crate) fn is_of_another(&self, cluster: Option<&str>) -> bool {
-        matches!((self.cluster(), cluster), (Some(own), Some(other)) if own != other)
+        matches!((self.cluster(), cluster), (Some(recorded), Some(current)) if recorded != current)
     }
 
-    /// Continues in another store, from its beginning. Every known key counts as changed, except those in `kept`. Every
-    /// change that was taken must be handled.
+    /// Resets the ledger to index 0 for a new or replaced store. Every known key counts as changed, unless it is in `kept`.
+    /// No change may be pending.
     pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
         self.restart_at(0);
         self.cluster = cluster;
@@ -182,12 +181,12 @@ impl Ledger {
         self.above.iter().copied()
     }
 
-    /// Returns the handled events of revisions that are handled in part.
+    /// Returns the handled events of partly handled v3 revisions, as (revision, event number within the revision).
     pub(crate) fn places(&self) -> &BTreeSet<(u64, u64)> {
         &self.places
     }
 
-    /// Records that an event of a revision is handled. Returns false if the whole revision is.
+    /// Marks event number `place` of revision `position` as handled. Returns false if the whole revision is already handled.
     pub(crate) fn add_place(&mut self, position: u64, place: u64) -> bool {
         let is_partial = position > self.handled && !self.above.contains(&position);
         if is_partial {
@@ -217,7 +216,7 @@ impl Ledger {
         is_new
     }
 
-    /// Takes a change, unless its position, or its place in it, is handled already.
+    /// Records `item` as pending. Returns false if the event, or its whole revision, is already handled.
     pub(crate) fn take_item(&mut self, item: &Item) -> bool {
         let is_handled = |place| self.places.contains(&(item.position, place));
         !item.place.is_some_and(is_handled) && self.take(item.position)
@@ -229,8 +228,7 @@ impl Ledger {
         self.advance();
     }
 
-    /// The store was replaced by another one with its own indices: continue at `position` with the known keys.
-    /// Every change that was taken must be handled.
+    /// Resets the handled index to `position` after the store was replaced, keeping the known keys. No change may be pending.
     pub(crate) fn restart_at(&mut self, position: u64) {
         self.handled = position;
         self.taken = position;
@@ -239,7 +237,7 @@ impl Ledger {
         self.open.clear();
     }
 
-    /// Returns the last position that was handled out of order, whole or in part.
+    /// Returns the highest index at which any change was handled out of order.
     pub(super) fn last_ahead(&self) -> Option<u64> {
         let partial = self.places.last().map(|(position, _)| *position);
         self.above.last().copied().max(partial)
@@ -251,7 +249,7 @@ impl Ledger {
         self.above.contains(&item.position) || item.place.is_some_and(is_handled)
     }
 
-    /// Forgets the positions that were handled out of order, so that they are taken again.
+    /// Forgets which changes were handled out of order, so that their commands run again.
     pub(super) fn forget_ahead(&mut self) {
         self.above.clear();
         self.places.clear();
@@ -260,8 +258,9 @@ impl Ledger {
     /// Marks a pending change as handled, and applies it to the known keys.
     pub(crate) fn complete(&mut self, position: u64, update: &KeyUpdate) {
         self.apply(update);
+
         match self.open.get_mut(&position) {
-            Some(more) if *more > 1 => *more -= 1,
+            Some(pending) if *pending > 1 => *pending -= 1,
             _ => {
                 self.open.remove(&position);
                 let whole = (position, 0)..=(position, u64::MAX);
@@ -271,10 +270,11 @@ impl Ledger {
                 }
             }
         }
+
         self.advance();
     }
 
-    /// Adds the digests that a state file of an earlier release lacks. Returns whether it lacked any.
+    /// Fills in digests from `listed`, because state files of earlier releases lack them. Returns whether any was added.
     pub(crate) fn add_digests(&mut self, mut listed: KnownKeys) -> bool {
         listed.retain(|key, version| {
             version.digest.is_some() && self.known.get(key) == Some(&version.index.into())
@@ -284,8 +284,9 @@ impl Ledger {
         is_changed
     }
 
-    /// Returns the update that makes the directory of a removed key known, if it is watched. No event shows a
-    /// directory that was created with its first key, and once it is empty a listing would take it for a new one.
+    /// Returns an update that records the parent directory of a removed v2 key, if the directory is watched but not yet known.
+    ///
+    /// An implicitly created directory has no event, so once it is empty, a listing would otherwise report it as new.
     pub(crate) fn unknown_parent(&self, change: &Change, subject: &Subject) -> Option<KeyUpdate> {
         let watched = &subject.key;
         let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {
@@ -294,14 +295,14 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // A removal from a listing has no previous node, and its directory may be gone too.
+        // Ignore removals found by a listing (they have no `prev_node`), because their directory may be gone too.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown
             .then(|| KeyUpdate::Set(parent.to_owned(), change.event.node.modified_index.into()))
     }
 
-    /// Update the keys that exist.
+    /// Applies `update` to the known keys, without changing the handled index.
     pub(crate) fn apply(&mut self, update: &KeyUpdate) {
         match update {
             KeyUpdate::Set(key, version) => {
@@ -312,6 +313,7 @@ impl Ledger {
             }
             KeyUpdate::Removed(key) => {
                 self.known.remove(key);
+
                 let prefix = format!("{}/", key.trim_end_matches('/'));
                 let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);
                 let below = self.known.range::<str, _>(bounds);
@@ -327,7 +329,7 @@ impl Ledger {
         }
     }
 
-    /// Raise `handled` as far as possible.
+    /// Advances `handled` to just before the first pending change, and drops the out-of-order records that it now covers.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

@@ -11,16 +11,16 @@ use std::time::{Duration, Instant};
 use crate::backoff::Backoff;
 use crate::client::watch::Change;
 
-/// The number of changes that may wait or run; then no more are taken until one is settled.
+/// The maximum number of waiting and running changes. At this limit, the watch stops reading events.
 pub(crate) const CHANGES_MAX: usize = 1024;
 
 /// The maximum total size of queued changes, in bytes. The last change accepted may exceed it.
 const BYTES_MAX: usize = 8 << 20;
 
-/// A key that changes all the time is delayed by at most this many times the debounce time.
+/// The maximum delay of a constantly changing key, as a multiple of the debounce time.
 const DEBOUNCES_MAX: u32 = 10;
 
-/// The delay before the first retry; it doubles with each.
+/// The delay before the first retry of a failed command. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest delay before a retry.
@@ -40,15 +40,15 @@ pub(crate) struct Rules {
 /// A change that waits for its command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
-    /// Its position in the order of all changes: the store's index, or its revision.
+    /// The v2 index or v3 revision that orders the change.
     pub(crate) position: u64,
-    /// Its place among the events of a revision; none for v2, and for a change from a listing.
+    /// The event's number within its v3 revision. `None` for v2, and for a change found by a listing.
     pub(crate) place: Option<u64>,
     pub(crate) change: Arc<Change>,
 }
 
 impl Item {
-    /// Creates an item without a place.
+    /// Creates an item for a v2 event or for a change found by a listing.
     pub(crate) fn new(position: u64, change: Arc<Change>) -> Self {
         Self {
             position,
@@ -71,7 +71,7 @@ pub(crate) struct Job {
 /// The result for a change whose command has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Completion {
-    /// These changes are handled, the last one by the command. To be [settled](Queue::settle).
+    /// The command succeeded, which handles all changes debounced into this run. The caller must call [`Queue::settle`].
     Handled(Vec<Item>),
     /// The last attempt failed. The caller decides whether these changes count as handled.
     Failed(Vec<Item>),
@@ -79,13 +79,13 @@ pub(crate) enum Completion {
     Retry(Duration),
 }
 
-/// The changes that wait or run.
+/// The waiting and running changes, in one FIFO queue per key.
 pub(crate) struct Queue {
     rules: Rules,
-    lanes: BTreeMap<String, VecDeque<Entry>>,
-    /// The first change of each lane whose command is not running, by age.
+    by_key: BTreeMap<String, VecDeque<Entry>>,
+    /// The keys that have a waiting change and no running command, by the sequence number of their oldest change.
     fronts: BTreeMap<u64, String>,
-    /// The number of commands that run, or have ended and are not settled.
+    /// The number of running commands, including finished commands that still await [`Queue::settle`].
     running: usize,
     count: usize,
     bytes: usize,
@@ -93,7 +93,7 @@ pub(crate) struct Queue {
     next: u64,
 }
 
-/// A change, and the earlier ones of its key that it replaces.
+/// One pending command run: a key's latest change, and the earlier changes that debouncing merged into it.
 struct Entry {
     age: u64,
     items: Vec<Item>,
@@ -104,11 +104,11 @@ struct Entry {
 }
 
 impl Queue {
-    /// An empty queue. Its bound is [`Queue::has_room`]: the caller stops reading events when it is full.
+    /// Creates an empty queue. The caller enforces the size limit by checking [`Queue::has_room`] before each push.
     pub(crate) fn new(rules: Rules) -> Self {
         Self {
             rules,
-            lanes: BTreeMap::new(),
+            by_key: BTreeMap::new(),
             fronts: BTreeMap::new(),
             running: 0,
             count: 0,
@@ -117,29 +117,30 @@ impl Queue {
         }
     }
 
-    /// Whether another change may be queued.
+    /// Returns whether the queue is below both its count limit and its byte limit.
     pub(crate) fn has_room(&self) -> bool {
         self.count < CHANGES_MAX && self.bytes < BYTES_MAX
     }
 
-    /// Whether nothing waits or runs.
+    /// Returns whether no change is waiting or running.
     pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Queue a change.
+    /// Queues a change, merging it into the key's last waiting entry if debouncing applies.
     pub(crate) fn push(&mut self, item: Item, now: Instant) {
         self.count += 1;
         self.bytes += item.change.json.len();
 
         let key = item.change.event.node.key.clone();
         let debounce = self.rules.debounce;
-        let lane = self.lanes.entry(key.clone()).or_default();
-        let waits = lane.back().is_some_and(|last| {
-            self.fronts.contains_key(&last.age) && last.failures == 0 || lane.len() > 1
+        let entries = self.by_key.entry(key.clone()).or_default();
+        let is_last_unstarted = entries.back().is_some_and(|last| {
+            let awaits_first_attempt = self.fronts.contains_key(&last.age) && last.failures == 0;
+            awaits_first_attempt || entries.len() > 1
         });
-        if let Some(last) = lane.back_mut()
-            && waits
+        if let Some(last) = entries.back_mut()
+            && is_last_unstarted
             && !debounce.is_zero()
             && !(last.is_of_directory() || is_of_directory(&item.change))
         {
@@ -150,10 +151,10 @@ impl Queue {
 
         let age = self.next;
         self.next += 1;
-        if lane.is_empty() {
+        if entries.is_empty() {
             self.fronts.insert(age, key);
         }
-        lane.push_back(Entry {
+        entries.push_back(Entry {
             age,
             items: vec![item],
             failures: 0,
@@ -185,11 +186,12 @@ impl Queue {
         Some(job)
     }
 
-    /// The time at which [`Queue::start`] may return a job, if no command ends before.
+    /// Returns when the next debounce or retry delay ends, or `None` if there is none or the concurrency limit is reached.
     pub(crate) fn due_at(&self, now: Instant) -> Option<Instant> {
         if self.running >= self.rules.concurrency {
             return None;
         }
+
         let fronts = self.fronts.values().filter_map(|key| self.front(key));
         fronts
             .map(|entry| entry.not_before)
@@ -200,7 +202,7 @@ impl Queue {
     /// Records the result of the command for `key`, and schedules a retry if it failed and has attempts left.
     pub(crate) fn complete(&mut self, key: &str, succeeded: bool, now: Instant) -> Completion {
         let retries = self.rules.retries;
-        let Some(entry) = self.lanes.get_mut(key).and_then(VecDeque::front_mut) else {
+        let Some(entry) = self.by_key.get_mut(key).and_then(VecDeque::front_mut) else {
             return Completion::Handled(Vec::new());
         };
 
@@ -221,39 +223,40 @@ impl Queue {
 
     /// Removes the completed change of `key`, so that the key's next change may run.
     pub(crate) fn settle(&mut self, key: &str) {
-        let Some(lane) = self.lanes.get_mut(key) else {
+        let Some(entries) = self.by_key.get_mut(key) else {
             return;
         };
-        if let Some(entry) = lane.pop_front() {
+
+        if let Some(entry) = entries.pop_front() {
             self.running -= 1;
             self.count -= entry.items.len();
             let bytes = entry.items.iter().map(|item| item.change.json.len());
             self.bytes -= bytes.sum::<usize>();
         }
 
-        match lane.front() {
+        match entries.front() {
             Some(next) => {
                 self.fronts.insert(next.age, key.to_owned());
             }
             None => {
-                self.lanes.remove(key);
+                self.by_key.remove(key);
             }
         }
     }
 
     fn front(&self, key: &str) -> Option<&Entry> {
-        self.lanes.get(key)?.front()
+        self.by_key.get(key)?.front()
     }
 
-    /// Whether an older change must end first: one of a directory above, or, if this change is of a directory,
-    /// any change below it.
+    /// Returns whether `entry` must wait for an older change of an ancestor directory or, if `key` is a directory,
+    /// of a descendant.
     fn is_behind(&self, key: &str, entry: &Entry) -> bool {
         let above = key.match_indices('/').skip(1).map(|(end, _)| &key[..end]);
         let is_older =
             |other: &&VecDeque<Entry>| other.front().is_some_and(|front| front.age < entry.age);
         if above
-            .filter_map(|directory| self.lanes.get(directory))
-            .any(|lane| is_older(&lane))
+            .filter_map(|directory| self.by_key.get(directory))
+            .any(|entries| is_older(&entries))
         {
             return true;
         }
@@ -261,11 +264,12 @@ impl Queue {
         if !entry.is_of_directory() {
             return false;
         }
+
         let prefix = format!("{}/", key.trim_end_matches('/'));
         let bounds = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-        let from = self.lanes.range::<str, _>(bounds);
+        let from = self.by_key.range::<str, _>(bounds);
         from.take_while(|(other, _)| other.starts_with(&prefix))
-            .any(|(_, lane)| is_older(&lane))
+            .any(|(_, entries)| is_older(&entries))
     }
 }
 
@@ -275,7 +279,7 @@ impl Entry {
     }
 }
 
-/// Whether a change is of a whole directory.
+/// Returns whether the changed node is or was a directory.
 fn is_of_directory(change: &Change) -> bool {
     let event = &change.event;
     event.node.dir || event.prev_node.as_ref().is_some_and(|node| node.dir)

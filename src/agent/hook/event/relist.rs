@@ -1,7 +1,7 @@
 //! Finding missed changes by comparing the current tree with the known keys. This module does no I/O.
 //!
-//! A key that is new or has another index than the known one is a change with the action `set`, a key that no
-//! longer exists one with `delete`. A directory with children is represented by its children. Keys that were
+//! A new or modified key yields a `set` change, and a key that no longer exists yields a `delete`.
+//! A directory with children is represented by its children. Keys that were
 //! created and removed in between are not seen, and of several changes of a key only the last one is.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +24,16 @@ use crate::proto::KeyValue;
 /// The lowest index of a store that was restored or recovered.
 pub(in crate::agent::hook) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
-/// The keys that exist.
+/// A snapshot of the watched keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
-    /// The store's index at the time.
+    /// The store's index when the keys were read.
     pub(crate) index: u64,
     /// The nodes that are watched, each without its children, by key.
     nodes: BTreeMap<String, Listed>,
     /// Warnings about the keys that were left out.
     pub(crate) warnings: Warnings,
-    /// The v3 keys that are left out.
+    /// The v3 keys that are skipped because their names cannot be passed to the command.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
     /// The keys excluded from the comparison, because they are unreadable or events already report their changes.
@@ -43,9 +43,9 @@ pub(crate) struct Listing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Listed {
     node: Node,
-    /// Whether it is a directory with children.
+    /// Whether the node is a non-empty directory.
     has_children: bool,
-    /// The JSON of a v3 key, which has more than its node.
+    /// The JSON form of a v3 key, including the fields that `node` lacks, such as version and lease.
     json: Option<Value>,
 }
 
@@ -57,7 +57,7 @@ impl Listed {
         }
     }
 
-    /// Returns whether the node is as it was handled.
+    /// Returns whether the node is unchanged since its last handled version, `known`.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
             // Accept a later known index, because the directory may have been recorded when a child was removed.
@@ -67,12 +67,12 @@ impl Listed {
     }
 }
 
-/// The existing nodes that become changes.
+/// The choice of which listed keys to report as changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Selection {
-    /// The changed ones, with the action `set`.
+    /// Only new and modified keys, reported with the action `set`.
     Changed,
-    /// All, with the action `get`.
+    /// All keys, reported with the action `get`.
     All,
 }
 
@@ -92,7 +92,7 @@ impl Listing {
             if recursive {
                 rest.extend(below);
             }
-            // The root is not a key.
+            // Skip the root directory, because it is not a key.
             if !node.key.is_empty() && node.key != "/" {
                 listing.nodes.insert(
                     node.key.clone(),
@@ -107,7 +107,7 @@ impl Listing {
         listing
     }
 
-    /// Builds it from the v3 keys of a hook's range. They have no directories.
+    /// Builds a listing from a v3 range read. The result has no directories.
     pub(in crate::agent::hook) fn from_range(range: Range) -> Self {
         let mut listing = Self {
             index: range.index,
@@ -131,7 +131,7 @@ impl Listing {
         listing
     }
 
-    /// Leaves out the keys with a NUL, also those that are known.
+    /// Excludes keys whose names contain a NUL byte, so that they are reported neither as changed nor as deleted.
     pub(super) fn omit_nul(&mut self, known: &KnownKeys) {
         let found = self
             .nodes
@@ -141,7 +141,7 @@ impl Listing {
             .extend(known.keys().filter(|key| key.contains('\0')).cloned());
     }
 
-    /// Returns the known keys that it lacks, except the exempt ones.
+    /// Returns the `known` keys that are absent from this listing and not exempt from comparison.
     pub(super) fn missing<'k>(
         &self,
         known: &'k KnownKeys,
@@ -151,7 +151,8 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
-    /// Exempts the keys that `events` are about, which are all v2 events from index `since` on.
+    /// Excludes the keys affected by `events` from the comparison, so that their changes are not reported twice.
+    /// `events` must hold every v2 event from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
         let mut changed = BTreeSet::new();
         let mut removed = BTreeSet::new();
@@ -168,7 +169,7 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // A directory that is created with its first key has no event of its own.
+        // Exempt new directories too, because an implicitly created directory has no event of its own.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -177,7 +178,7 @@ impl Listing {
         self.exempt.extend(changed.into_iter().map(String::from));
     }
 
-    /// The keys that existed unchanged at this index.
+    /// Returns the versions of the listed keys that were last modified at or before `index`.
     pub(crate) fn known_at(&self, index: u64) -> KnownKeys {
         let nodes = self.nodes.iter();
         nodes
@@ -186,26 +187,25 @@ impl Listing {
             .collect()
     }
 
-    /// Returns the keys that were handled in another store and do not differ in this one.
+    /// Returns the keys that are unchanged from `known`, which was recorded against a previous store.
     ///
-    /// A restored store may have an earlier write of the handled value. In an unrelated store the same index says
-    /// nothing, so the digest must be known.
+    /// In a store restored from a backup, the same value at an earlier index counts as unchanged. In an unrelated store,
+    /// equal indices may be a coincidence, so the digests must match too.
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
             let before = *known.get(key)?;
             let now = listed.version();
             let is_earlier = now.digest == before.digest && now.index < before.index;
-            let is_kept = listed.has_children
-                || now == before
-                || is_restored && (is_earlier || before == now.index.into());
+            let matches_backup = is_restored && (is_earlier || before == now.index.into());
+            let is_kept = listed.has_children || now == before || matches_backup;
             is_kept.then(|| (key.clone(), now))
         });
         kept.collect()
     }
 
-    /// Returns the changes up to index `handled` that no event has shown, because the hook was not allowed to read them. The
-    /// keys that were removed later must be exempt.
+    /// Returns the changes up to index `handled` that the watch missed because the hook lacked read permission.
+    /// The caller must first add the keys removed after `handled` to `self.exempt`.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {
@@ -214,6 +214,7 @@ impl Listing {
             if action == "delete" {
                 return known.is_some_and(|known| known.index <= handled);
             }
+
             // Compare digests, because a TTL refresh raises the index without an event.
             let differs =
                 |known: &Version| known.digest.is_some() && known.digest != self.digest(node);
@@ -222,7 +223,7 @@ impl Listing {
         items
     }
 
-    /// Returns the keys for which no event after index `handled` is due, with the action `get`.
+    /// Returns a `get` change for each key that a watch starting after index `handled` will not report.
     pub(super) fn unchanged(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
@@ -241,7 +242,7 @@ impl Listing {
         self.nodes.get(&node.key)?.version().digest
     }
 
-    /// The changes, in order: removed keys from the leaves up, then existing keys by age.
+    /// Returns the changes relative to `known`: removals first (children before parents), then existing keys, oldest first.
     pub(crate) fn changes(&self, known: &KnownKeys, selection: Selection) -> Vec<Item> {
         let removed = self.missing(known).rev();
         let mut items: Vec<Item> = removed.map(|key| self.removal(key)).collect();
@@ -288,6 +289,7 @@ impl Listing {
             .and_then(|listed| listed.json.clone());
         let json = json.unwrap_or_else(|| to_json(&node));
         let text = json!({ "action": action, "node": json }).to_string();
+
         let event = Event {
             action: action.to_owned(),
             node,
@@ -298,7 +300,7 @@ impl Listing {
     }
 }
 
-/// Returns a v3 key as a node, and the JSON of that. A value that is not UTF-8 is only in the JSON, in Base64.
+/// Converts a v3 key to a v2 node and its JSON form. A non-UTF-8 value appears only in the JSON, as `valueBase64`.
 pub(super) fn to_node(key: &str, kv: &KeyValue) -> (Node, Value) {
     let node = Node {
         key: key.to_owned(),
@@ -307,6 +309,7 @@ pub(super) fn to_node(key: &str, kv: &KeyValue) -> (Node, Value) {
         created_index: to_index(kv.create_revision),
         ..Node::default()
     };
+
     let mut json = to_json(&node);
     json["version"] = json!(kv.version);
     if node.value.is_none() {
@@ -318,7 +321,7 @@ pub(super) fn to_node(key: &str, kv: &KeyValue) -> (Node, Value) {
     (node, json)
 }
 
-/// A node in the API's JSON form.
+/// Serializes a node as the v2 API does.
 fn to_json(node: &Node) -> Value {
     let mut json = json!({
         "key": node.key,

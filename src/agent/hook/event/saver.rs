@@ -15,14 +15,15 @@ use crate::agent::hook::subject::Subject;
 /// The delay before a failed write is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Writes the state file, if there is one.
+/// A background writer that batches updates to the state file. It does nothing if the watch has no state file.
 pub(crate) struct Saver {
     subject: Subject,
     /// The state file; `None` during a write, or if the watch has no state file.
     state: Option<EventStateFile>,
     work: Option<JoinHandle<(EventStateFile, io::Result<()>)>>,
-    /// Lines to append, and the keys whose changes wait for them.
+    /// The lines to append in the next write.
     lines: String,
+    /// The keys whose changes stay queued until `lines` is on disk.
     keys: Vec<String>,
     /// The keys whose changes wait for the write in progress.
     saving: Vec<String>,
@@ -52,17 +53,18 @@ impl Saver {
         }
     }
 
-    /// Whether there is no state file.
+    /// Returns whether saving is disabled because the watch has no state file.
     pub(crate) fn is_off(&self) -> bool {
         self.state.is_none() && self.work.is_none()
     }
 
-    /// Whether nothing is waiting to be written or being written.
+    /// Returns whether no write is in progress, and no handled change or rewrite is waiting to be saved.
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_off() || self.work.is_none() && self.keys.is_empty() && !self.rewrite
+        let has_pending_write = self.work.is_some() || !self.keys.is_empty() || self.rewrite;
+        self.is_off() || !has_pending_write
     }
 
-    /// Append lines; the change of `key` waits for them.
+    /// Buffers `lines` for the next write. [`Saver::saved`] returns `key` once they are on disk.
     pub(crate) fn add(&mut self, lines: &str, key: Option<String>) {
         if !self.is_off() {
             self.lines.push_str(lines);
@@ -70,19 +72,19 @@ impl Saver {
         }
     }
 
-    /// Rewrite the whole file with the next write.
+    /// Makes the next write replace the whole file instead of appending to it.
     pub(crate) fn request_rewrite(&mut self) {
         self.rewrite = true;
     }
 
-    /// Drop what waits; only [`Saver::finish`] writes from now on.
+    /// Discards the pending writes at shutdown, leaving the final write to [`Saver::finish`].
     pub(crate) fn cancel(&mut self) {
         self.rewrite = false;
         self.lines.clear();
         self.keys.clear();
     }
 
-    /// Start a write if something waits and no write is in progress. `ledger` includes every line appended.
+    /// Starts a background write if one is needed and none is in progress. `ledger` must reflect all buffered lines.
     pub(crate) fn start(&mut self, ledger: &Ledger) {
         if self.lines.is_empty() && !self.rewrite {
             return;
@@ -115,7 +117,7 @@ impl Saver {
         }));
     }
 
-    /// The result of the write in progress; pending for ever if there is none. Cancel safe.
+    /// Waits for the write in progress and returns its result. Never completes if there is no such write. Cancel safe.
     pub(crate) async fn saved(&mut self) -> Saved {
         let Some(work) = &mut self.work else {
             return std::future::pending().await;
@@ -140,7 +142,7 @@ impl Saver {
         }
     }
 
-    /// Rewrite the whole file now. No write may be in progress.
+    /// Rewrites the whole file synchronously. No background write may be in progress.
     ///
     /// # Errors
     ///

@@ -1,15 +1,15 @@
-//! The state file: which changes are handled.
+//! The state file of an event hook, which records the handled changes across restarts.
 //!
 //! One JSON object per line. The first line names the subject, the second the cluster, the index up to which every
 //! change is handled and the positions above it, then there is one line per existing key. This part is written to a
 //! new file, synced, and renamed over the old one. Each handled change appends a line, synced before the
 //! change leaves the queue. An incomplete last line was never synced and is ignored.
 //!
-//! The line of a value is followed by `{"key":"xxh3:DIGEST"}`. Earlier releases refuse unknown fields and skip a key
-//! without `at`, so in this form the file survives a downgrade.
+//! A key's line is followed by the digest of its value, as `{"key":"xxh3:DIGEST"}`. This form survives a downgrade,
+//! because earlier releases reject unknown fields but skip a key without `at`.
 //!
-//! Format 2 is that of a v3 watch. Its indices are revisions, `places` has the handled events of revisions that are handled
-//! in part, and `gone` removes one key only.
+//! A v3 watch uses format 2, in which indices are revisions, `places` lists the handled events of partly handled revisions,
+//! and `gone` is not recursive.
 
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
@@ -23,14 +23,14 @@ use crate::agent::hook::lock_file;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::host::atomic_file;
 
-/// The format and its version, in the first line, for a v2 watch and for a v3 watch.
+/// The format identifiers in the state file's header, for v2 and v3 watches.
 const FORMAT_V2: &str = "etcdctl exec-watch 1";
 const FORMAT_V3: &str = "etcdctl exec-watch 2";
 
-/// The prefix of the digest of a value, in a line without `at`.
+/// The prefix that marks a line's `key` field as the value digest of the preceding key.
 const DIGEST: &str = "xxh3:";
 
-/// The file is rewritten when it has this many lines more than four times the number of existing keys.
+/// The number of lines allowed, on top of four per existing key, before the state file is compacted.
 const SPARE_LINES: usize = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -45,16 +45,16 @@ struct Head {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct Line {
-    /// Every change up to this index is handled.
+    /// The index up to which every change is handled.
     #[serde(skip_serializing_if = "Option::is_none")]
     handled: Option<u64>,
     /// The id of the cluster that the indices are from.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
-    /// These positions are handled too.
+    /// The indices above `handled` whose changes were handled out of order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     above: Vec<u64>,
-    /// These events are handled too, each a revision and a place in it.
+    /// The handled events of partly handled v3 revisions, as (revision, event number within the revision).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     places: Vec<(u64, u64)>,
     /// A key that exists, last changed at index `at`.
@@ -62,7 +62,7 @@ struct Line {
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<u64>,
-    /// A key that was removed with all keys below it.
+    /// A removed key. In v2, the keys below it were removed too.
     #[serde(skip_serializing_if = "Option::is_none")]
     gone: Option<String>,
 }
@@ -71,18 +71,18 @@ struct Line {
 pub(crate) struct EventStateFile {
     path: PathBuf,
     _lock: Lock,
-    /// Lines are appended here; none until the file has been rewritten.
+    /// The handle for appending. `None` before the first rewrite and after a failed write.
     file: Option<File>,
     lines: usize,
 }
 
-/// The lock of a state file, held for as long as this lives.
+/// An exclusive lock on a state file, released on drop.
 pub(crate) struct Lock {
     _file: File,
 }
 
 impl Lock {
-    /// Lock a state file by the file `.lock` beside it.
+    /// Locks the state file at `path`, using the lock file `<path>.lock`.
     ///
     /// # Errors
     ///
@@ -104,13 +104,13 @@ impl Lock {
 pub(crate) enum Loaded {
     /// The file does not exist.
     Missing,
-    /// The handled changes.
+    /// The file is valid, and holds this record of handled changes.
     Ledger(Ledger),
-    /// The file belongs to a watch of another subject.
+    /// The file was written by a watch with a different key, API or `recursive` setting.
     OtherSubject(Subject),
 }
 
-/// An error of the state file.
+/// A failure to lock, read or write a state file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
     /// The lock file cannot be opened.
@@ -122,20 +122,20 @@ pub(crate) enum StateError {
     /// The file cannot be read.
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, io::Error),
-    /// The first line is not that of a state file of this version.
+    /// The header line is missing or names an unsupported format.
     #[error(
         "{0}: not a state file of exec-watch, or of another version; remove it to start from the current state"
     )]
     Format(PathBuf),
-    /// The state file of a hook by state has an unknown format.
+    /// A state hook's file has an unknown format, presumably from a later release.
     #[error(
         "{0} was written by a later release; upgrade, or remove it to start from the present files"
     )]
     Later(PathBuf),
-    /// A line, from 1, is not valid.
+    /// The line with this 1-based number cannot be parsed.
     #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
     Damaged(PathBuf, usize, serde_json::Error),
-    /// The file belongs to a watch of the first of these subjects, not of the second.
+    /// The file was written for different keys. Holds the path, the recorded subject and the expected subject.
     #[error("{0} is the state of a watch of {1}, not of {2}; remove it, or use another file")]
     OtherSubject(PathBuf, Subject, Subject),
     /// The last write, at shutdown, failed.
@@ -144,7 +144,7 @@ pub(crate) enum StateError {
 }
 
 impl EventStateFile {
-    /// Lock a state file and read it if it exists. Nothing is written yet.
+    /// Locks a state file and reads it if it exists, without writing to it.
     ///
     /// # Errors
     ///
@@ -168,12 +168,12 @@ impl EventStateFile {
         Ok((state, loaded))
     }
 
-    /// Whether the file should be [rewritten](State::replace) rather than appended to.
+    /// Returns whether the file needs a [rewrite](Self::replace), because it is too long or is not open for appending.
     pub(crate) fn is_long(&self, ledger: &Ledger) -> bool {
         self.file.is_none() || self.lines > SPARE_LINES + 4 * ledger.known().len()
     }
 
-    /// Replace the file. Blocks until the new one is synced.
+    /// Atomically replaces the file's content with `text`. Blocks until it is synced.
     ///
     /// # Errors
     ///
@@ -186,16 +186,17 @@ impl EventStateFile {
         Ok(())
     }
 
-    /// Append lines. Blocks until they are synced.
+    /// Appends the lines in `text`. Blocks until they are synced.
     ///
     /// # Errors
     ///
     /// The system's error if they cannot be written or synced; the file must then be
-    /// [replaced](State::replace), since it may end with an incomplete line.
+    /// [replaced](Self::replace), since it may end with an incomplete line.
     pub(crate) fn append(&mut self, text: &str) -> io::Result<()> {
         let Some(mut file) = self.file.take() else {
             return Err(io::Error::other("the state file was not written yet"));
         };
+
         file.write_all(text.as_bytes())?;
         file.sync_data()?;
         self.lines += text.lines().count();
@@ -204,7 +205,7 @@ impl EventStateFile {
     }
 }
 
-/// Replace a file by a new one with this text. Blocks until the new one is synced.
+/// Atomically replaces `path` with a private file that contains `text`. Blocks until it is synced.
 ///
 /// # Errors
 ///
@@ -213,7 +214,7 @@ pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
     atomic_file::write(path, text.as_bytes(), atomic_file::PRIVATE)
 }
 
-/// The whole text of a state file.
+/// Serializes `ledger` as a complete state file.
 pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
     let mut text = String::new();
     let head = Head {
@@ -247,12 +248,13 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
     text
 }
 
-/// The line for a handled change, which `ledger` already includes.
+/// Returns the lines to append for a handled change. `ledger` must already include the change.
 pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) -> String {
     let (key, at, gone) = match update {
         KeyUpdate::Set(key, version) => (Some(key.clone()), Some(version.index), None),
         KeyUpdate::Removed(key) | KeyUpdate::Deleted(key) => (None, None, Some(key.clone())),
     };
+
     let handled = ledger.handled();
     let mut text = String::new();
     let line = Line {
@@ -263,6 +265,7 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
         gone,
         ..Line::default()
     };
+
     push(&mut text, &line);
     if let KeyUpdate::Set(_, version) = update {
         push_digest(&mut text, *version);
@@ -270,7 +273,7 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
     text
 }
 
-/// Returns the line for a handled event of a revision that is handled in part.
+/// Returns the line that records event number `place` of v3 revision `position` as handled.
 pub(crate) fn format_place(position: u64, place: u64) -> String {
     let mut text = String::new();
     let line = Line {
@@ -281,7 +284,7 @@ pub(crate) fn format_place(position: u64, place: u64) -> String {
     text
 }
 
-/// The line for the index up to which every change is handled.
+/// Returns the line that records the index up to which every change is handled.
 pub(crate) fn format_handled(ledger: &Ledger) -> String {
     let mut text = String::new();
     let line = Line {
@@ -303,7 +306,7 @@ fn push_digest(text: &mut String, version: Version) {
 }
 
 fn push(text: &mut String, line: &impl Serialize) {
-    // Strings and numbers always have a JSON form.
+    // Ignore the error case, because strings and numbers always serialize.
     if let Ok(line) = serde_json::to_string(line) {
         text.push_str(&line);
         text.push('\n');
@@ -346,8 +349,10 @@ fn parse(path: &Path, text: &str, subject: &Subject) -> Result<Loaded, StateErro
         above.extend(line.above);
         places.extend(line.places);
 
-        let digest = line.key.as_ref().filter(|_| line.at.is_none());
-        let digest = digest.and_then(|key| key.strip_prefix(DIGEST));
+        let digest = match (&line.key, line.at) {
+            (Some(key), None) => key.strip_prefix(DIGEST),
+            _ => None,
+        };
         let digest = digest.and_then(|digits| u64::from_str_radix(digits, 16).ok());
         if digest.is_none() {
             previous = line.key.zip(line.at);

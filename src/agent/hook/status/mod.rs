@@ -1,4 +1,4 @@
-//! The status of hooks: one set of numbers for systemd, `etcdctl hook status`, and any other reader of the status
+//! The status of hooks, as shown to systemd, `etcdctl hook status`, and any other reader of the status
 //! files. The only I/O is reading: status files, hook files, `/proc` and the clock.
 
 mod report;
@@ -24,10 +24,10 @@ use serde::{Deserialize, Serialize};
 /// The extension of a status file.
 pub(super) const EXTENSION: &str = ".status";
 
-/// The number of hooks that a summary names; it counts the others.
+/// The maximum number of hooks that a summary lists by name for each condition.
 const NAMED_MAX: usize = 4;
 
-/// The seconds that a hook may take to reach its keys before that is a problem.
+/// The startup grace period, in seconds, before a hook that has not read its keys is reported as a problem.
 const STARTING_FOR: u64 = 10;
 
 /// Statuses by the names of their hooks.
@@ -42,7 +42,7 @@ pub(crate) struct HookStatus {
     /// The directory of the hook's file. Releases before 0.4.0 did not record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) directory: Option<PathBuf>,
-    /// The label of the key that holds its file; none for a local hook.
+    /// The key that holds the hook's definition, formatted for display. `None` for a hook defined in a local file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
     /// Whether the hook's definition in the `source` key has changed, so that this version applies nothing.
@@ -51,13 +51,13 @@ pub(crate) struct HookStatus {
     /// The reason why the new definition in the `source` key cannot replace the running hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_obstacle: Option<String>,
-    /// The state of `hooks-from`, in the entry of that name, which is not a hook.
+    /// The state of loading hooks from keys. Set only in the special status entry named `hooks-from`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hooks_from: Option<HookSource>,
-    /// The labels of the keys that hold its templates.
+    /// The keys that hold the hook's templates, formatted for display.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
-    /// The inputs of its templates, for the report of this host.
+    /// The inputs of the hook's templates, published in the host's report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<TemplateInputs>,
     /// The time at which the hook was started or reloaded. Earlier releases did not record it.
@@ -72,23 +72,23 @@ pub(crate) struct HookStatus {
     /// The time at which the hook lost access to its keys.
     #[serde(skip)]
     pub(crate) cut_off_since: Option<u64>,
-    /// The warning that its user may read only a part of its keys.
+    /// The warning that the hook's etcd user may read only some of the watched keys.
     pub(crate) unreadable: Option<String>,
     /// The warning that the hook finds no keys, but would with the other API or a different leading slash.
     pub(crate) elsewhere: Option<String>,
-    /// The warnings about the names in `services` that matched nothing in its last turn.
+    /// Warnings about names in the hook's `services` setting that matched no service during its last rollout turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) unknown_services: Vec<String>,
-    /// The number of its v3 keys that it leaves out because of their names.
+    /// The number of v3 keys that the hook skips because their names are unusable.
     pub(crate) omitted_keys: usize,
-    /// When the command that has run longest was started; none if no command runs.
+    /// The time since which commands have been running, or `None` if no command is running.
     pub(crate) running_since: Option<u64>,
-    /// Whether a rendering has been slow, and none has succeeded since.
+    /// Whether template rendering was slow and has not yet completed successfully.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_rendering: bool,
     /// The failure of the last attempt; none if it succeeded.
     pub(crate) failing: Option<Failing>,
-    /// The reason why it does not follow a new cluster.
+    /// The reason why the hook refuses to apply the keys of a new cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Hold>,
     /// The cause of the failure that made the hook restore its last good files.
@@ -100,15 +100,15 @@ pub(crate) struct HookStatus {
     /// The reason why the hook is still waiting for its turn in a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queued: Option<String>,
-    /// Whether it was stopped by a failure (`on-failure: stop`).
+    /// Whether a failure has stopped the hook (`on-failure: stop`).
     pub(crate) stopped: bool,
     /// The number of attempts that succeeded since the process was started.
     pub(crate) successes: u64,
     /// The number of attempts that failed since the process was started.
     pub(crate) failures: u64,
-    /// When an attempt succeeded last.
+    /// The time of the last successful attempt.
     pub(crate) succeeded_at: Option<u64>,
-    /// The process that runs the hook, and when it was started, in the kernel's unit.
+    /// The PID of the process that runs the hook, and its start time in clock ticks since boot.
     pub(crate) process: Option<(u32, u64)>,
     /// Whether the process is expected to run, so that its absence is a fault. Earlier releases did not record it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -119,28 +119,29 @@ pub(crate) struct HookStatus {
     /// The hook's keys and progress, if service announcers wait for it. [`HookStatus::to_follower`] adds the failure flag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The keys and the progress of a state hook. [`HookStatus::to_progress`] adds the obstacles that its guard does not know.
+    /// The keys and rollout progress of a state hook. [`HookStatus::to_progress`] adds blockers such as a lost connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<HookProgress>,
-    /// Its last failure, with the output. It is not in the status file, which all users can read.
+    /// The hook's last failure, including command output. Omitted from the status file, which is world-readable.
     #[serde(skip)]
     pub(crate) failure: Option<StepFailure>,
     #[serde(flatten)]
     pub(crate) notices: Notices,
 }
 
-/// The reason why a hook does not follow its cluster.
+/// The details of why a hook is on hold: the cluster was replaced, and the new cluster lacks keys that the hook used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hold {
     /// The id of the cluster; empty if the server has none.
     pub(super) cluster: String,
-    /// The number of keys that were looked for, and of those that are missing; 0 if the keys were not recorded.
+    /// The number of keys that the hook expects in the new cluster, or 0 if its keys were not recorded.
     pub(super) expected: usize,
+    /// The number of expected keys that the new cluster lacks.
     pub(super) missing: usize,
-    /// Whether the missing keys are hooks.
+    /// Whether the missing keys hold hook definitions rather than template data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_of_hooks: bool,
-    /// One of the missing keys, for the log: all users can read the status.
+    /// One of the missing keys, for the log. Omitted from the status file, which is world-readable.
     #[serde(skip)]
     pub(super) example: Option<String>,
 }
@@ -148,13 +149,13 @@ pub(crate) struct Hold {
 /// Consecutive failed attempts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failing {
-    /// The reason in a few words.
+    /// A short description of the latest failure, such as `exit 1`.
     pub(crate) cause: String,
     /// The number of attempts that failed in a row.
     pub(crate) tries: u64,
     /// The time of the first of the consecutive failures.
     pub(crate) since: u64,
-    /// Whether the keys or the hook file have failed in a rollout, whose record then has the cause too.
+    /// Whether the failure occurred in a rollout of keys or of the hook file, so that the rollout's record also shows the cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_in_rollout: bool,
 }
@@ -166,9 +167,9 @@ pub(crate) enum Condition {
     NotRunning,
     /// The hook cannot reach or read its keys, or has not read them yet.
     Waiting,
-    /// It changes nothing, because a new cluster lacks its keys, or the key of its file is unusable.
+    /// The hook is paused, because a new cluster lacks its keys or the key that defines the hook is unusable.
     Held,
-    /// Its last attempt failed.
+    /// The hook's last attempt failed.
     Failing,
     /// A failure has stopped the hook (`on-failure: stop`).
     Stopped,
@@ -176,9 +177,9 @@ pub(crate) enum Condition {
     RolledBack,
     /// The hook keeps its files, because applying the current keys failed on another host.
     Halted,
-    /// It waits for its turn in a rollout.
+    /// The hook is waiting for its turn in a rollout.
     Queued,
-    /// A command runs, or its templates are being rendered.
+    /// The hook is running a command or rendering its templates.
     Running,
     /// The hook is up to date, but may read only some of its keys.
     Partial,
@@ -206,7 +207,7 @@ impl Condition {
 }
 
 impl HookStatus {
-    /// Returns the state of the hook.
+    /// Returns the most important condition that applies to the hook.
     pub(crate) fn condition(&self) -> Condition {
         match self {
             Self { process: None, .. } => Condition::NotRunning,
@@ -252,12 +253,12 @@ impl HookStatus {
         }
     }
 
-    /// Returns whether only a rendering keeps it from being up to date.
+    /// Returns whether the hook is busy rendering templates rather than running a command.
     fn is_rendering(&self) -> bool {
         self.condition() == Condition::Running && self.running_since.is_none()
     }
 
-    /// Returns whether it has just been started, and waits for its keys without an error.
+    /// Returns whether the hook is within its startup grace period, and is waiting for its keys without an error.
     pub(crate) fn is_starting(&self, now: u64) -> bool {
         let age = self.started_at.and_then(|start| now.checked_sub(start));
         self.condition() == Condition::Waiting
@@ -265,7 +266,7 @@ impl HookStatus {
             && age.is_some_and(|age| age < STARTING_FOR)
     }
 
-    /// Returns whether its process was killed, has crashed, or has ended with an error.
+    /// Returns whether the hook's process was killed, crashed, or exited with an error.
     pub(crate) fn is_dead(&self) -> bool {
         self.should_run && self.process.is_none()
     }
@@ -287,7 +288,7 @@ impl HookStatus {
         }
     }
 
-    /// Returns whether a process other than this one has written it, and still runs.
+    /// Returns whether this status belongs to another running process.
     pub(super) fn is_foreign(&self) -> bool {
         self.process.is_some_and(|(id, _)| id != std::process::id())
     }
@@ -316,6 +317,7 @@ impl HookStatus {
     /// Records a failed attempt, and starts or extends the failure streak.
     pub(super) fn fail(&mut self, cause: String, now: u64) {
         self.failures += 1;
+
         let before = self.failing.take();
         let (tries, since) = before.map_or((0, now), |before| (before.tries, before.since));
         let tries = tries + 1;
@@ -327,13 +329,13 @@ impl HookStatus {
         });
     }
 
-    /// Returns the reason why a guarded hook keeps files that are out of date.
+    /// Returns why the hook has not applied the current keys: a rollback, a halted rollout, or a wait for its turn.
     fn describe_delay(&self) -> Option<String> {
         let reasons = [&self.rolled_back, &self.halted, &self.queued];
         reasons.into_iter().find_map(Option::clone)
     }
 
-    /// Returns the causes and times that explain its condition.
+    /// Returns a comma-separated list of the errors, delays and warnings behind the hook's condition.
     pub(crate) fn detail(&self, now: u64) -> String {
         let mut parts = Vec::from_iter(self.cut_off_by.clone());
         parts.extend(self.held.as_ref().map(Hold::describe));
@@ -365,7 +367,7 @@ impl HookStatus {
 }
 
 impl Hold {
-    /// Returns the cause and the remedies.
+    /// Returns a message that says what the new cluster lacks and how the operator can release the hook.
     pub(super) fn describe(&self) -> String {
         let Self {
             cluster,
@@ -521,7 +523,7 @@ pub(super) fn read(path: &Path) -> Option<HookStatus> {
 /// Returns a process's start time in clock ticks since boot, or `None` if it does not exist.
 pub(super) fn started_at(process: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name of the program, in parentheses, may have spaces; the 20th field after it is the time.
+    // Skip the parenthesized program name, because it may contain spaces. The start time is the 20th field after it.
     let (_, rest) = stat.rsplit_once(") ")?;
     rest.split(' ').nth(19)?.parse().ok()
 }

@@ -1,17 +1,18 @@
-//! The statuses of hooks as their host reports them.
+//! Conversion of hook statuses to items of the host's report.
 
 use super::{Condition, HookStatus, Statuses, now};
 use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
 use crate::fleet::rollout::progress::HookProgress;
 
-/// Seconds without access to its keys after which a hook is reported as unable to apply changes. Outlasts an election.
+/// Seconds without key access before a hook is reported as unable to apply changes. Longer than a leader election.
 const CUT_OFF_MAX: u64 = 10;
 
-/// Returns the hooks for the report of this host.
+/// Converts each hook's status to an item of this host's report.
 pub(crate) fn to_items(hooks: &Statuses) -> Items {
     let to_item = |(name, hook): (&String, &HookStatus)| {
         let condition = hook.condition();
-        let least = if hook.elsewhere.is_some() || !hook.unknown_services.is_empty() {
+        let has_warnings = hook.elsewhere.is_some() || !hook.unknown_services.is_empty();
+        let level_min = if has_warnings {
             Level::Warning
         } else {
             Level::Ok
@@ -21,7 +22,7 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
         } else if hook.is_starting(now()) {
             Item::new(name, condition.name(), Level::Warning)
         } else {
-            Item::new(name, condition.name(), condition.level().max(least))
+            Item::new(name, condition.name(), condition.level().max(level_min))
         };
 
         let item = Item {
@@ -48,7 +49,8 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
 }
 
 impl HookStatus {
-    /// Returns what announcers need to know about it; none if it is no follower, or was stopped deliberately.
+    /// Returns the hook's progress for the service announcers that wait for it.
+    /// Returns `None` if announcers do not wait for this hook, or if it was stopped deliberately.
     pub(in crate::agent::hook) fn to_follower(&self, now: u64) -> Option<FollowerFacts> {
         let facts = self.follower.clone()?;
         if self.process.is_none() && !self.should_run {
@@ -95,7 +97,7 @@ impl HookStatus {
 }
 
 impl Condition {
-    /// Returns its severity in the report of this host.
+    /// Returns the severity of this condition in the host's report.
     fn level(self) -> Level {
         match self {
             Self::Waiting | Self::Held | Self::Failing | Self::Stopped | Self::RolledBack => {

@@ -1,4 +1,4 @@
-//! The status of `hooks-from` itself, and of the hooks that come from keys.
+//! The status of `hooks-from` (which loads hook definitions from keys) and of the hooks that it loads.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use crate::agent::hook::schema::opt_in::{is_below, read_opt_in};
 use crate::fleet::hook_keys::{HookSource, Rejection};
 use crate::fleet::report::Item;
 
-/// Describes the fault of a source, and each key that it has rejected.
+/// Returns a message for the source's own error, if any, and for each hook definition that it rejected.
 pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
     let rejections = source
         .rejected
@@ -18,7 +18,7 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether it is `hooks-from`, and cannot deliver a hook. A local hook that wins is no failure.
+    /// Returns whether this is the `hooks-from` entry and it failed to load a hook. Shadowing by a local hook is not a failure.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -29,7 +29,7 @@ impl HookStatus {
         })
     }
 
-    /// Returns whether its key has another value, which cannot replace it.
+    /// Returns whether the hook is paused because its definition in the cluster has changed and the new version is unusable.
     pub(in crate::agent::hook) fn is_suspended(&self) -> bool {
         self.is_outdated && self.source_obstacle.is_some()
     }
@@ -51,7 +51,7 @@ impl HookStatus {
         Some(problems.join("; "))
     }
 
-    /// Returns whether a directory still has the file of the hook, or the opt-in that it comes from.
+    /// Returns whether `directory` still configures the hook, through a local file or the `hooks-from` opt-in file.
     pub(super) fn is_configured(&self, directory: &Path, name: &str) -> bool {
         if self.source.is_none() && self.hooks_from.is_none() {
             return HookDirectory::has_file(directory, name);
@@ -67,7 +67,7 @@ impl HookStatus {
         }
     }
 
-    /// Returns the item of `hooks-from`, from the one that a hook with this status would have.
+    /// Builds the host report's item for `hooks-from`. Uses the generic hook item `plain` while the source is inactive.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

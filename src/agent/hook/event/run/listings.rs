@@ -1,4 +1,4 @@
-//! The listings of a watch: at its start, after a gap in the history, and after a change of rights.
+//! Full reads of the watched keys: at startup, after a gap in the event history, and after a permission change.
 
 use super::{RETRY_AFTER, Run};
 use crate::agent::hook::PrintLine;
@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::plural::counted;
 
 impl Run {
-    /// Determines the index to watch from, and the changes to run for first.
+    /// Starts the watch from the saved `ledger` or from a fresh listing, and queues any initial changes.
     pub(super) async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), ReadError> {
         let resumes = ledger.is_some();
         if let Some(ledger) = ledger {
@@ -71,9 +71,10 @@ impl Run {
         }
     }
 
-    /// Moves the ledger to the store of a listing, if that is another one than before.
+    /// Reports the listing's warnings, and resets the ledger if the listing comes from a new cluster or a replaced store.
     fn note_store(&mut self, listing: &Listing) {
         self.report(listing);
+
         let is_another = self.is_in_another_cluster();
         let is_replaced = !is_another && listing.index < self.ledger.taken();
         if is_replaced {
@@ -83,11 +84,12 @@ impl Run {
             let kept = listing.kept(self.ledger.known());
             self.ledger.move_to(self.client.cluster_id(), kept);
         }
+
         self.note_cluster();
         self.has_listed = true;
     }
 
-    /// Returns whether keys with a NUL are left out: only the JSON could name them.
+    /// Returns whether to skip v3 keys that contain a NUL byte. They can be passed as JSON, but not in environment variables.
     pub(super) fn omits_nul(&self) -> bool {
         self.plan.subject.api == Api::V3 && !self.plan.spec.json
     }
@@ -98,7 +100,7 @@ impl Run {
         }
     }
 
-    /// Reports the keys that a listing lacks.
+    /// Reports the keys that `listing` omits because of unusable names or missing read permission.
     fn report(&mut self, listing: &Listing) {
         self.warn(&listing.warnings);
         self.omitted.clone_from(&listing.omitted);
@@ -120,13 +122,13 @@ impl Run {
                 }
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
-            // In both cases the watch fails too, and the next one is audited.
+            // Ignore a listing from a replaced store or another cluster: the watch fails too, and is checked on reconnect.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
     }
 
-    /// Queues changes that do not move the position of the watch.
+    /// Queues `items` at the already handled index, so that handling them does not advance the watch.
     fn enqueue_past(&mut self, items: Vec<Item>) {
         let position = self.ledger.handled();
         self.backlog = items
@@ -135,7 +137,7 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes after a gap. Without any, a new watch tells where the gap ends now.
+    /// Queues the changes recovered after a history gap. If `read` is `None`, restarts the watch to find the gap's new end.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -149,7 +151,7 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // The listing may undo a later change that was handled early, which must then run again.
+            // Forget the changes handled out of order, so that they run again: the older listing may undo their effect.
             self.ledger.forget_ahead();
         }
 
@@ -159,7 +161,7 @@ impl Run {
         self.print(&format!("read all keys at index {index}: {count}"));
     }
 
-    /// Queues the changes of a listing, then the events up to its index, and watches from there on.
+    /// Queues the changes found by `listing`, followed by `events`, and resumes the watch after the listing's index.
     fn enqueue_listing(&mut self, listing: &Listing, selection: Selection, mut events: Vec<Item>) {
         let mut items = listing.changes(self.ledger.known(), selection);
         if listing.index <= self.ledger.handled() {

@@ -1,4 +1,4 @@
-//! One watch that runs its command for each change: carries out what `queue` and `ledger` decide.
+//! The event loop that watches keys and runs a command for each change. It does the I/O for `queue` and `ledger`.
 
 mod listings;
 
@@ -55,9 +55,9 @@ pub(crate) enum RunError {
 /// The source of changes.
 enum Source {
     Watch(Watch),
-    /// The tree is read once every change so far is handled; with the oldest index of the member, if that is known.
+    /// A full read of the keys, due once all pending changes are handled. Holds the member's oldest retained index, if known.
     Relist(Option<u64>),
-    /// A watch is started at this time.
+    /// A failed watch, to be restarted at this time.
     Retry(Instant),
 }
 
@@ -71,26 +71,25 @@ struct Run {
     ledger: Ledger,
     saver: Saver,
     source: Source,
-    /// Changes that were taken and are not in the queue yet.
+    /// The received changes that are waiting for room in the queue.
     backlog: VecDeque<Item>,
     running: JoinSet<(String, Outcome)>,
-    /// The exit code, once no more commands are started.
+    /// The code to exit with. Once it is set, no more commands start.
     exit_code: Option<u8>,
-    /// Whether the watch that is being established follows a listing.
+    /// Whether all keys were read just before the current watch was requested.
     has_listed: bool,
-    /// Whether the keys are to be compared with the ledger: the rights of the hook may have changed.
+    /// Whether the keys must be reread and compared with the ledger, because the hook's permissions may have changed.
     needs_audit: bool,
     /// Whether a listing was compared with the ledger since the last possible gap in the events.
     is_audited: bool,
-    /// The warnings that were printed.
+    /// The warnings printed so far, kept to avoid repeating them.
     warnings: Warnings,
-    /// The existing keys that are left out.
+    /// The existing v3 keys that are skipped because their names cannot be passed to the command.
     omitted: BTreeSet<Bytes>,
     lookout: Lookout,
 }
 
-/// Watch, and run the command for each change, until the shutdown or a failure that ends the watch. Returns the
-/// exit code.
+/// Watches the keys and runs the command for each change, until shutdown or a fatal failure. Returns the exit code.
 ///
 /// # Errors
 ///
@@ -156,14 +155,17 @@ pub(crate) async fn run(
     run.run_until_stopped(stage).await
 }
 
-/// The ledger of a state file. If a hook's key was changed, its state starts from the beginning; for
-/// `exec-watch` the wrong file may be a typing mistake.
+/// Returns the ledger from a loaded state file, or `None` to start from the current keys.
+///
+/// If the file was written for different keys, a hook starts afresh, because its definition was edited. `exec-watch` fails
+/// instead, because the path may be mistyped.
 fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledger>, RunError> {
     let found = match loaded {
         Loaded::Missing => return Ok(None),
         Loaded::Ledger(ledger) => return Ok(Some(ledger)),
         Loaded::OtherSubject(found) => found,
     };
+
     let path = plan.state.clone().unwrap_or_default();
     let subject = plan.subject.clone();
     match &plan.name {
@@ -235,7 +237,7 @@ impl Run {
         }
     }
 
-    /// Start every command that may start now.
+    /// Moves changes from the backlog into the queue, and starts every command that is due.
     fn start_due(&mut self) {
         if self.exit_code.is_some() {
             return;
@@ -276,7 +278,7 @@ impl Run {
         }
     }
 
-    /// Whether another event may be taken now.
+    /// Returns whether the loop is ready to read another event from the watch.
     fn accepts_events(&self) -> bool {
         self.exit_code.is_none()
             && self.backlog.is_empty()
@@ -284,7 +286,7 @@ impl Run {
             && !self.may_audit()
     }
 
-    /// Returns whether every change that was taken is handled, and more may be started.
+    /// Returns whether all received changes are handled and the watch is not shutting down.
     fn is_idle(&self) -> bool {
         self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
     }
@@ -299,7 +301,7 @@ impl Run {
         self.needs_audit && matches!(self.source, Source::Watch(_)) && self.is_idle()
     }
 
-    /// Whether the tree is to be read now.
+    /// Returns whether a full read of the keys is needed and no pending change delays it.
     fn may_relist(&self) -> bool {
         matches!(self.source, Source::Relist(_)) && self.is_idle()
     }
@@ -307,6 +309,7 @@ impl Run {
     fn handle_event(&mut self, event: Option<Result<Update, ReadError>>) -> Result<(), ReadError> {
         let has_failed = matches!(event, Some(Err(_) | Ok(Update::Lost(_))));
         let has_new_credentials = has_failed && self.client.reload_credentials();
+
         match event {
             None => self.resume(),
             Some(Ok(Update::Changes(changes))) => {
@@ -339,7 +342,7 @@ impl Run {
                     self.lookout.set_omitted(self.omitted.len());
                 }
 
-                // All events of a revision are taken at once, so that it is not handled before the last of them.
+                // Register all events of a revision together, so that it counts as handled only after its last event.
                 let new = items.into_iter().filter(|item| self.ledger.take_item(item));
                 self.backlog.extend(new);
                 self.ledger.skip_to(index);
@@ -395,13 +398,13 @@ impl Run {
             self.note_cluster();
             let is_continuous =
                 matches!(&self.source, Source::Watch(watch) if watch.is_continuous());
-            self.is_audited =
-                std::mem::take(&mut self.has_listed) || self.is_audited && is_continuous;
+            let is_audit_current = self.is_audited && is_continuous;
+            self.is_audited = std::mem::take(&mut self.has_listed) || is_audit_current;
             self.needs_audit = !self.is_audited && self.plan.name.is_some();
         }
     }
 
-    /// Reports that the keys cannot be watched; logs it once.
+    /// Records in the status that the keys cannot be watched, and logs `text` once per outage.
     fn mark_lost(&self, text: &str) {
         if self
             .notify
@@ -411,7 +414,7 @@ impl Run {
         }
     }
 
-    /// Watches from the first index that was not taken.
+    /// Restarts the watch just after the last received index.
     fn resume(&mut self) {
         self.watch_from(self.ledger.taken().saturating_add(1));
     }
@@ -424,7 +427,7 @@ impl Run {
         let (key, outcome) = match ended {
             Ok(ended) => ended,
             Err(error) => {
-                // A task that runs a command neither panics nor is aborted.
+                // Exit, because this is a bug: command tasks should never panic or be aborted.
                 self.print(&format!("task of a command failed: {error}"));
                 self.exit_code = Some(1);
                 return;
@@ -505,7 +508,7 @@ impl Run {
         }
     }
 
-    /// Note in the status how a command ended.
+    /// Records a command's success or failure in the hook's status.
     fn note_outcome(&self, outcome: &Outcome) {
         let now = status::now();
         let is_idle = self.running.is_empty();
@@ -521,7 +524,7 @@ impl Run {
         });
     }
 
-    /// Change the status, and set the index up to which everything is handled.
+    /// Refreshes the key and the handled index in the hook's status, then applies `change` to it.
     fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
         self.notify.update(self.hook_name(), |status| {
             status.key = self.plan.subject.label();
@@ -530,7 +533,7 @@ impl Run {
         });
     }
 
-    /// Prints the warnings that are new.
+    /// Prints each warning that has not been printed before.
     fn warn(&mut self, warnings: &Warnings) {
         let printed = self.warnings.clone();
         for text in warnings.all() {
@@ -550,7 +553,7 @@ impl Run {
     }
 }
 
-/// The next event; none when a watch is to be started.
+/// Waits for the next watch update. Returns `None` when it is time to restart a failed watch.
 async fn next(source: &mut Source) -> Option<Result<Update, ReadError>> {
     match source {
         Source::Watch(watch) => Some(watch.next().await),

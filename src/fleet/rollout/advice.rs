@@ -1,4 +1,4 @@
-//! The commands that messages advise. Each works in a POSIX shell as printed, and affects nothing but its subject.
+//! The `etcdctl` commands that messages suggest. Each is quoted for a POSIX shell and targets exactly one rollout or host.
 
 use std::fmt::Write as _;
 
@@ -15,12 +15,12 @@ pub(crate) fn format_unpause(group: &Group) -> String {
     format_rollout_command("rollout unpause", None, group)
 }
 
-/// Returns the command that takes a host's turn in a rollout.
+/// Returns the command that revokes a host's turn, so that the rollout continues without the host.
 pub(crate) fn format_release(group: &Group, host: &str) -> String {
     format_rollout_command("rollout release", Some(host), group)
 }
 
-/// Returns the command that lets a host take its turn in a rollout or, without one, reboot, whatever that takes down.
+/// Returns the command that overrides the safety checks for a host's turn in `group`, or for its reboot if `group` is `None`.
 pub(crate) fn format_override(host: &str, group: Option<&Group>) -> String {
     match group {
         Some(group) => format_rollout_command("rollout override", Some(host), group),
@@ -28,18 +28,19 @@ pub(crate) fn format_override(host: &str, group: Option<&Group>) -> String {
     }
 }
 
-/// Returns a subcommand of `etcdctl host`.
+/// Returns the command line `etcdctl host VERB HOST`.
 pub(crate) fn format_host_command(verb: &str, host: &str) -> String {
     format_command(&format!("host {verb}"), &[host], &[])
 }
 
-/// Returns an `etcdctl` command with its operands, and the names and values of its options.
+/// Returns a shell-quoted `etcdctl` command line. `options` holds (name, value) pairs.
 pub(crate) fn format_command(command: &str, operands: &[&str], options: &[(&str, &str)]) -> String {
     let mut flags = String::new();
     for (name, value) in options {
         let separator = if value.starts_with('-') { '=' } else { ' ' };
         let _ = write!(flags, " --{name}{separator}{}", quote(value));
     }
+
     let words = Vec::from_iter(operands.iter().map(|word| quote(word))).join(" ");
     if operands.iter().any(|word| word.starts_with('-')) {
         format!("etcdctl {command}{flags} -- {words}")
@@ -52,17 +53,18 @@ fn format_rollout_command(command: &str, host: Option<&str>, group: &Group) -> S
     let label = group.label();
     let operands = Vec::from_iter(host.into_iter().chain([label.as_str()]));
     let mut options = vec![("hook", group.hook.as_str())];
-    // A key without the label `v3:` selects both keyspaces.
+    // Add `--api v2` for a v2 rollout, because a key without the `v3:` prefix would select both keyspaces.
     options.extend((group.api == Api::V2).then_some(("api", "v2")));
     format_command(command, &operands, &options)
 }
 
-/// Quotes a word. An invisible character would not survive copying, so the shell produces it.
+/// Quotes a word for a POSIX shell. Invisible characters become `printf` escapes, so that they survive copy and paste.
 fn quote(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_@%+:,./-".contains(&byte);
     if !word.is_empty() && word.bytes().all(is_plain) {
         return word.to_owned();
     }
+
     let mut quoted = String::from("'");
     for c in word.chars() {
         if c == '\'' {

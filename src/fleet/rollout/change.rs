@@ -9,32 +9,32 @@ use super::{
     Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RolloutStep, StepOrigin,
 };
 
-/// The largest number of registrations, and of drains.
+/// The limit on rollout registrations in a cluster. The same limit applies separately to drained hosts.
 pub(super) const RECORDS_MAX: usize = 20_000;
 
-/// The largest number of rollouts of one host.
+/// The maximum number of rollouts that one host may register in.
 pub(super) const ROLLOUTS_OF_HOST_MAX: usize = 256;
 
-/// The longest reason, in characters.
+/// The maximum length of the reason given for a drain or a failure, in characters.
 pub(crate) const REASON_MAX: usize = 256;
 
 const NAME_BYTES_MAX: usize = 255;
 const KEY_BYTES_MAX: usize = 1024;
 const DIGEST_BYTES_MAX: usize = 64;
 
-/// A request to the coordinator. The member that received it has authorized it.
+/// A request to the coordinator, already authorized by the member that received it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum FleetRequest {
     Change(Box<Change>),
-    /// Drains a host for an operator, without waiting for other instances or for followers.
+    /// Drains a host immediately, without waiting for replacement instances or for load balancers to be ready.
     ForcedDrain {
         host: String,
         reason: String,
         seen: u64,
     },
-    /// Lets a host make the change that it waits for, whatever that takes down. Without a group, this covers all its
-    /// waiting hooks and its queued reboot.
+    /// Lets a waiting host proceed even if that causes an outage. If `group` is `None`, this applies to all of the
+    /// host's waiting hooks and to its queued reboot.
     Override {
         host: String,
         group: Option<Group>,
@@ -46,7 +46,7 @@ pub(crate) enum FleetRequest {
     },
 }
 
-/// A change of the records. Below cluster version 6, it is written to the log as it is.
+/// A request to change the fleet records. Below cluster version 6, the request itself is written to the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(
@@ -57,10 +57,10 @@ pub(crate) enum Change {
     Step {
         group: Group,
         host: String,
-        /// The run of the host's daemon that sent it. From cluster version 5 on.
+        /// The ID of the daemon process that sent the request. Set from cluster version 5 on.
         instance: Option<u64>,
         request: Request,
-        /// From cluster version 5 on.
+        /// The time and sender details added by the receiving member. Set from cluster version 5 on.
         origin: Option<StepOrigin>,
     },
     Resume {
@@ -72,31 +72,31 @@ pub(crate) enum Change {
         host: String,
         seen: u64,
     },
-    /// Begins a drain or, without a reason, ends it.
+    /// Begins a drain if `reason` is set, and ends it otherwise.
     Drain {
         host: String,
         cause: Cause,
         reason: Option<String>,
         seen: u64,
-        /// The host's announced keys; none below cluster version 5, and if the caller is not proven.
+        /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host's registrations and drains. Its halts stay while the rollout has other hosts.
+    /// Removes a host's registrations and drains. A halt that it caused remains while the rollout has other hosts.
     Forget(String),
     Reboot(RebootRequest),
-    /// Ends all that a host holds up.
+    /// Revokes a host's turns and its queued reboot, so that no other host waits for it.
     ReleaseHost {
         host: String,
         seen: u64,
     },
-    /// Asks the hosts of a rollout to confirm their files.
+    /// Asks the hosts of a rollout to reread their hook files and keys, and confirm that they are up to date.
     Probe(Group),
     /// Records that the services of a host are back after a drain.
     Return {
         host: String,
         seen: u64,
     },
-    /// Adds services to those of a drained host.
+    /// Records additional announced keys for a drained host.
     NoteServices {
         host: String,
         services: Vec<String>,
@@ -181,6 +181,7 @@ pub(super) fn check_step(group: &Group, host: &str, request: &Request) -> Result
         check_name("a digest", &view.content, DIGEST_BYTES_MAX)?;
     }
     request.hook.as_ref().map_or(Ok(()), check_hook)?;
+
     match &request.step {
         _ if request.at_once == 0 => Err(Refusal::InvalidStep),
         RolloutStep::Failed { phase, .. } if !phase.is_failure() => Err(Refusal::InvalidStep),
@@ -195,6 +196,7 @@ fn check_hook(hook: &HookFacts) -> Result<(), Refusal> {
     if hook.keys.len() > KEYS_MAX || hook.output.len() > OUTPUT_BYTES_MAX {
         return Err(Refusal::LargeStep);
     }
+
     for (what, text) in [
         ("a digest", &hook.file),
         ("the name of a step", &hook.failed_step),
@@ -221,7 +223,7 @@ fn check_reason(reason: &str) -> Result<(), Refusal> {
     is_valid.then_some(()).ok_or(Refusal::LongReason)
 }
 
-/// Checks the names in a hook's `services`.
+/// Validates the number and format of the names in a hook's `services` setting.
 pub(super) fn check_services(names: &[String]) -> Result<(), Refusal> {
     if names.len() > KEYS_MAX {
         return Err(Refusal::LargeStep);

@@ -1,22 +1,25 @@
-//! The instances of a service, told by their keys. Keys have no leading slash here, and are of either keyspace.
+//! Grouping of announced keys into services. Keys here may be v2 or v3, and have no leading slash.
 
-/// The largest number of announced keys of one host that count, and of keys of one hook.
+/// The maximum number of announced keys tracked per host, and of watched keys per hook.
 pub(super) const KEYS_MAX: usize = 64;
 
-/// A function that lists the keys with a TTL or a lease below a directory, which is given with its final slash.
+/// A function that lists the keys with a TTL or a lease below a directory. The directory must end with a slash.
 pub(crate) type ListAnnounced<'a> = &'a dyn Fn(&str) -> Vec<String>;
 
-/// The keys of all instances of one service.
+/// A key pattern that matches all instances of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ServicePattern<'a> {
     pub(super) directory: &'a str,
-    /// The text after the segment that names the instance; none if any may follow.
+    /// The required text after the path segment that names the instance. `None` matches any suffix.
     suffix: Option<&'a str>,
 }
 
 impl<'a> ServicePattern<'a> {
-    /// Returns the service of a host's key. The instance is all that follows `services/NAME`, else the segment with the
-    /// host's name or after Traefik's `servers`, else the last one.
+    /// Derives the service's pattern from a key that `host` announces.
+    ///
+    /// Below `services/NAME`, the rest of the key names the instance. Elsewhere, the instance is named by the segment
+    /// that matches the host's name or follows Traefik's `loadbalancer/servers`, or failing that, by the last
+    /// segment.
     pub(super) fn of(key: &'a str, host: &str) -> Option<Self> {
         let segments = Vec::from_iter(key.split('/'));
         let is_host = |segment: &str| {
@@ -26,6 +29,7 @@ impl<'a> ServicePattern<'a> {
         let is_instance = |at: &usize| {
             is_host(segments[*at]) || segments[..*at].ends_with(&["loadbalancer", "servers"])
         };
+
         let is_standard = key.starts_with("services/");
         let at = if is_standard {
             2
@@ -33,6 +37,7 @@ impl<'a> ServicePattern<'a> {
             let mut inner = 1..segments.len();
             inner.clone().rfind(is_instance).or(inner.next_back())?
         };
+
         let length = segments.get(at)?.len();
         let start: usize = segments[..at].iter().map(|one| one.len() + 1).sum();
         Some(Self {
@@ -56,13 +61,13 @@ impl<'a> ServicePattern<'a> {
     }
 }
 
-/// Returns whether another key belongs to the same service as a host's key.
+/// Returns whether `other_key` belongs to the same service as `key`, which `host` announces.
 pub(crate) fn is_same_service(key: &str, host: &str, other_key: &str) -> bool {
     ServicePattern::of(key, host).is_some_and(|service| service.has_instance(other_key))
 }
 
-/// Returns whether a name in a hook's `services` selects an announcement: by the unit that its announcer is bound to, or by
-/// a key below `/services/NAME`.
+/// Returns whether `name`, from a hook's `services` setting, matches the announcer's systemd `unit` or a `key` below
+/// `/services/NAME`.
 pub(crate) fn matches_service_name(name: &str, key: &str, unit: Option<&str>) -> bool {
     fn without_suffix(name: &str) -> &str {
         name.strip_suffix(".service").unwrap_or(name)
@@ -74,7 +79,7 @@ pub(crate) fn matches_service_name(name: &str, key: &str, unit: Option<&str>) ->
     is_below_name || unit.map(without_suffix) == Some(name)
 }
 
-/// Returns announced keys as the records have them: sorted, bounded, and without empty segments.
+/// Normalizes announced keys for storage: strips `v3:` and empty segments, then sorts, deduplicates and caps the list.
 pub(crate) fn to_service_keys(keys: &[&[String]]) -> Vec<String> {
     let is_valid = |key: &&String| key.len() <= 255 && !key.contains(char::is_control);
     let valid = keys.iter().copied().flatten().filter(is_valid);
@@ -82,6 +87,7 @@ pub(crate) fn to_service_keys(keys: &[&[String]]) -> Vec<String> {
         let segments = key.strip_prefix("v3:").unwrap_or(key).split('/');
         Vec::from_iter(segments.filter(|one| !one.is_empty())).join("/")
     }));
+
     keys.sort();
     keys.dedup();
     keys.truncate(KEYS_MAX);

@@ -1,4 +1,9 @@
-//! Rollouts, drains and reboots: their messages, their replicated records and their rules. Nothing here does IO.
+//! The messages, replicated records and rules of rollouts, drains and reboots. This module does no I/O.
+//!
+//! A *rollout* applies a key change to a few hosts at a time. A host needs a *turn* before it may disrupt its
+//! services. It requests turns and reports their results in messages called *steps*. A failure that is blamed on the
+//! change *halts* the rollout. After any other failure, the host is *set aside* and the rollout continues without it.
+//! A *follower* is a hook that watches service announcements, such as a load balancer's hook.
 //!
 //! - `step` and `news` have the messages between a host and the cluster, and `view` identifies a version of the keys.
 //! - `change` has the requests that change records, and `overview` has the records as the API shows them.

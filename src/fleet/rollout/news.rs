@@ -1,4 +1,4 @@
-//! The details that accompany a step: the description of the hook, and its status in the queue.
+//! The details in rollout messages: a host's description of its hook, and the queue status that the cluster returns.
 
 use std::fmt;
 
@@ -7,38 +7,38 @@ use serde::{Deserialize, Serialize};
 use super::{Group, View};
 use crate::api::Api;
 
-/// The longest output of a failed step.
+/// The maximum size of a failed command's reported output, in bytes.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 2048;
 
-/// The description of a hook and its host, in each step.
+/// The description of a hook and its host that accompanies each rollout request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookFacts {
-    /// All keys of the hook. The log and the records leave out the one that names the rollout.
+    /// The hook's watched keys. Stored copies omit the first key, which already identifies the rollout.
     pub(crate) keys: Vec<String>,
-    /// The labels of the keys that hold the hook's templates.
+    /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: Vec<String>,
     /// The digest of the hook's file.
     pub(crate) file: String,
-    /// The keys that the host announces. A member moves them to the [`StepOrigin`].
+    /// The keys that the host announces. The receiving member moves them to [`StepOrigin::services`].
     pub(crate) services: Vec<String>,
     /// The last [`TurnNews::probe`] after which the hook has read its file and its keys again.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
-    /// Whether its service is down already.
+    /// Whether the hook's service is already down.
     pub(crate) is_broken: bool,
-    /// Whether it has run its command with these files, and passed the hold.
+    /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `hold` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last lines of the failed step's output, from an agent of 0.3.0. A member of that release writes them to its log.
+    /// The failed step's last output lines, as sent by 0.3.0 agents. A 0.3.0 member writes them to the Raft log.
     pub(crate) output: String,
-    /// The output of the failed step, from later agents. A member takes it out before the step is decided.
+    /// The failed step's output, as sent by agents after 0.3.0. The receiving member removes it, so it is never replicated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) step_output: Option<StepOutput>,
-    /// The names in the hook's `services`. Without them, the hook affects every service of its host.
+    /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
-    /// Whether `verify` failed already before the change, if it was run then; see [`TurnTerms::is_degraded`].
+    /// Whether `verify` was already failing before the change. `None` if it was not run; see [`TurnTerms::is_degraded`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
 }
@@ -65,23 +65,23 @@ impl fmt::Debug for StepOutput {
     }
 }
 
-/// The proof that a step comes from the host that it names.
+/// The level of assurance that a rollout request comes from the host that it names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StepTrust {
-    /// Any caller that may read the keys. Its step counts only within its rollout.
+    /// The caller merely has read access to the keys. Its request affects only its own rollout.
     #[default]
     Unproven,
     /// Access control is off.
     Open,
-    /// An enrolled host, or root.
+    /// The caller is authenticated as an enrolled host or as root.
     Proven,
 }
 
-/// The part of a step in the log that the member adds.
+/// The metadata that the receiving member adds to a host's request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StepOrigin {
-    /// Seconds since 1970.
+    /// The Unix time of the request, in seconds.
     pub(crate) time: u64,
     pub(crate) trust: StepTrust,
     pub(crate) services: Vec<String>,
@@ -95,34 +95,34 @@ pub(crate) enum QueuePlace {
     Absent,
     Blocked,
     Halted,
-    /// There is room, which another waiter has yet to take.
+    /// Capacity is available, but another host goes first.
     Preceded,
     Ready,
 }
 
-/// The situation of one hook or reboot, in a response or from a watch.
+/// The queue status of one hook or reboot, sent to its host in a response or through a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TurnNews {
     pub(crate) revision: u64,
-    /// The revision of the last request for a confirmation.
+    /// The revision at which hosts were last asked to reread their hook files and keys.
     pub(crate) probe: u64,
     /// Whether an operator has drained the host.
     pub(crate) is_drained: bool,
-    /// Whether the host was resumed, and the hook has not caught up since.
+    /// Whether the host has returned from a drain, and the hook has yet to apply the current keys.
     pub(crate) is_behind: bool,
     pub(crate) place: QueuePlace,
-    /// Whether the files of the last step have passed the hold on some host.
+    /// Whether the host may skip the `hold` period, because identical files have already stayed healthy on some host.
     pub(crate) skips_hold: bool,
-    /// The last state that passed, for a new host during a halt. A watch needs no rights, and so never has it.
+    /// The last good key version, for a new host to use during a halt. Omitted from watches, which need no permission.
     pub(crate) last_good: Option<View>,
-    /// The terms of the hook's turn. They are none below cluster version 6, and empty without a turn.
+    /// The conditions of the hook's turn. `None` below cluster version 6, and empty if the hook has no turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
-    /// The state that last succeeded on the whole rollout, which a rollback returns to. A watch never has it.
+    /// The digest of the keys that last succeeded on all hosts, which a rollback restores. Omitted from watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proven: Option<String>,
-    /// Whether a service has gone down since the host passed. It is none below cluster version 6, and from older agents.
+    /// Whether a service went down after the host applied its change. `None` below cluster version 6 and from older agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) has_lost_service: Option<bool>,
 }
@@ -137,18 +137,19 @@ pub(crate) struct TurnTerms {
     /// Whether a service that may be unrelated to the hook was down before the turn. The hook then runs `verify` once
     /// before the change, which shows whether its own service is among those that were down.
     pub(crate) is_degraded: bool,
-    /// Whether root has allowed this change whatever it takes down, so that a failing follower must not stop it.
+    /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
 }
 
-/// The cause of a wait, from cluster version 6 on. It is text, so that programs can show the causes that later releases add.
+/// The reason why a host is waiting, from cluster version 6 on. Its fields are text, so that older clients can show
+/// new causes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ListedBlocker {
     /// A stable name, such as `last-instance` or `failing-follower`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether no pending turn can end the wait, so that it needs a repair or an operator.
+    /// Whether the wait needs a repair or an operator, because no pending turn will end it.
     pub(crate) is_stuck: bool,
     /// The command that ends the wait.
     pub(crate) command: Option<String>,
@@ -157,7 +158,7 @@ pub(crate) struct ListedBlocker {
 }
 
 impl ListedBlocker {
-    /// The kinds that programs act on.
+    /// The values of [`Self::kind`] that clients handle specially.
     pub(crate) const NEW_LEADER: &str = "new-leader";
     pub(crate) const PAUSED: &str = "paused";
     pub(crate) const SET_ASIDE: &str = "set-aside";
@@ -180,7 +181,7 @@ impl ListedBlocker {
     }
 }
 
-/// A watch for the news of a hook or, without a group, of a reboot.
+/// A request to wait until a hook's queue status differs from `known`. If `group` is `None`, it watches the host's reboot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TurnWatch {
     pub(crate) group: Option<Group>,
@@ -199,11 +200,11 @@ pub(crate) enum OutCause {
     },
     Reboot,
     Resumed,
-    /// It takes no room, and matters only to the last instance of a service.
+    /// An operator has drained the host. This counts for last-instance protection, but not towards `at-once`.
     Drained,
 }
 
-/// The part of a reboot's drain that makes it wait for room.
+/// The drain parameters that make a reboot wait in the queue until it is safe.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct RebootQueueing {
@@ -211,7 +212,7 @@ pub(crate) struct RebootQueueing {
     pub(crate) is_overdue: bool,
 }
 
-/// A request for the drain of a reboot or, without a reason, to leave the queue.
+/// A request to drain a host for a reboot. If `reason` is `None`, it cancels the queued reboot instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RebootRequest {
     pub(crate) host: String,
@@ -221,25 +222,25 @@ pub(crate) struct RebootRequest {
     pub(crate) origin: StepOrigin,
 }
 
-/// A request for the rollouts.
+/// The parameters of a request to list rollouts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
     /// Prefixes that the caller may read. The rollouts that overlap them are listed too.
     pub(crate) prefixes: Vec<(Api, String)>,
-    /// The rollouts whose hosts are to confirm their files.
+    /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,
 }
 
 impl StepTrust {
-    /// Returns whether the step counts beyond its own rollout.
+    /// Returns whether the sender is trusted to delay hosts outside its own rollout.
     pub(crate) fn is_trusted(self) -> bool {
         self != Self::Unproven
     }
 }
 
 impl TurnNews {
-    /// Returns whether a host that knows the other news has to act.
+    /// Returns whether this status differs from `other` in a way that the host must react to.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
         let signals = |news: &Self| (news.probe, news.is_drained, news.is_behind, news.place);
         let losses = self.has_lost_service.zip(other.has_lost_service);

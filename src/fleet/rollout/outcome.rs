@@ -19,11 +19,11 @@ pub(crate) enum ChangeOutcome {
     InProgress,
     Succeeded,
     Failed {
-        /// The possible causes. The change itself is missing if it is not to blame.
+        /// The possible causes of the failure. The list omits this change if it is not to blame.
         suspects: Vec<Suspect>,
         undo: AutomaticUndo,
     },
-    /// The later change `by` has replaced some of its values before all hooks had applied them.
+    /// The later change with ID `by` overwrote some of this change's values before all hooks had applied them.
     Superseded {
         by: u64,
         result: Supersession,
@@ -37,7 +37,7 @@ pub(crate) enum Suspect {
     Change {
         id: u64,
     },
-    /// A key that the history does not track has changed at or below this key of the hook.
+    /// A key at or below the watched `key` changed without being recorded in the change history.
     UntrackedKey {
         key: String,
     },
@@ -53,7 +53,7 @@ pub(crate) enum Suspect {
 pub(crate) enum AutomaticUndo {
     NotRequested,
     Done,
-    /// The change stays. `reason` is a phrase that follows "because".
+    /// The change was not undone. `reason` is worded to follow "because".
     Declined {
         reason: String,
     },
@@ -63,41 +63,41 @@ pub(crate) enum AutomaticUndo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Supersession {
-    /// Its hooks have applied the later values. A wait then ends as that for the later change does.
+    /// The hooks applied the later change's values. A client that waits for this change gets the later change's result.
     LaterApplied,
-    /// One of its hooks has failed with the later values.
+    /// A hook failed with the later change's values.
     LaterFailed,
-    /// A value is back at what it was before the change.
+    /// The later change restored a key to the value that it had before this change.
     Reverted,
-    /// A hook has tried its values, and they did not pass.
+    /// A hook tried this change's own values without success.
     NeverPassed,
 }
 
-/// The position of one host's hook with regard to a change.
+/// The progress of one host's hook in applying a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum HookStage {
-    /// It has not seen the change yet, or waits for its turn.
+    /// The hook has not seen the change yet, or is waiting for its turn.
     Waiting,
     Changing,
-    /// It has applied the change, but its services are not known to be healthy.
+    /// The hook has applied the change, but its services are not yet known to be healthy.
     Observing,
     RollingBack,
     Applied,
     Failed,
-    /// The failure of another host keeps it from the change.
+    /// The hook may not apply the change, because a failure on another host has halted the rollout.
     Halted,
-    /// It cannot try the change, for example because it is not running.
+    /// The hook cannot attempt the change, for example because it is not running.
     Unable,
     Drained,
     Silent,
-    /// Its host no longer has it.
+    /// The hook has been removed from its host.
     Removed,
-    /// Its host's report does not tell its progress, for example because its agent is of an earlier release.
+    /// The host does not report the hook's progress, for example because it runs an older agent.
     Unchecked,
 }
 
-/// One host's hook, with its position with regard to a change.
+/// One host's hook, and how far it has got in applying a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HookResult {
@@ -106,14 +106,14 @@ pub(crate) struct HookResult {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) stage: HookStage,
-    /// Its phase in its rollout, if it has one. After a failure, this tells what has become of the rollback.
+    /// The host's rollout phase, if the hook uses a rollout. After a failure, it shows the state of the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) phase: Option<Phase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
 }
 
-/// A request for the hooks of a change or, without one, for all state hooks of some prefixes.
+/// A query for the progress of the hooks that `change` affects, or of all state hooks under `prefixes` if it is `None`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ProgressQuery {
@@ -129,13 +129,13 @@ pub(crate) struct ProgressQuery {
 pub(crate) struct ChangeProgress {
     /// The outcome of the change. It is none if no hook watches a changed key, and in a query for prefixes.
     pub(crate) outcome: Option<ChangeOutcome>,
-    /// The ID of the change that has undone it.
+    /// The ID of the later change that undid the queried change.
     pub(crate) undone_by: Option<u64>,
-    /// The hooks as they are now or, with a final outcome, as they were then.
+    /// The progress of each hook: current while the change is in progress, and frozen once its outcome is final.
     pub(crate) hooks: Vec<HookResult>,
-    /// Whether one of those hooks is rolling back now.
+    /// Whether any of the listed hooks is currently rolling back.
     pub(crate) is_rolling_back: bool,
-    /// The prefixes of the query that no hook watches. With a change, only its keys count.
+    /// The queried prefixes that no hook watches. In a query for a change, only the changed keys are considered.
     pub(crate) unwatched: Vec<String>,
     /// In a query for prefixes, the IDs of their changes that are in progress, the oldest first.
     pub(crate) in_progress: Vec<u64>,
@@ -150,7 +150,7 @@ pub(crate) struct ChangeProgress {
 pub(crate) struct ListedChange {
     pub(crate) id: u64,
     pub(crate) outcome: ChangeOutcome,
-    /// The ID of the change that it undoes.
+    /// The ID of the earlier change that this change undoes.
     pub(crate) undoes: Option<u64>,
 }
 
@@ -180,7 +180,7 @@ impl HookStage {
         matches!(self, Self::Failed | Self::Halted | Self::Unable)
     }
 
-    /// Returns whether the outcome does not cover the hook.
+    /// Returns whether a hook at this stage is ignored when the change's outcome is decided.
     pub(crate) fn is_left_out(self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! The records as the API shows them.
+//! The API representation of rollouts, drains and service instances.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,17 +11,17 @@ pub(crate) struct Overview {
     pub(crate) revision: u64,
     pub(crate) rollouts: Vec<ListedRollout>,
     pub(crate) drains: Vec<Drain>,
-    /// Whether turns and reboots share one queue, as from cluster version 5 on.
+    /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
     #[serde(default)]
     pub(crate) has_rule: bool,
     #[serde(default)]
     pub(crate) out: Vec<ListedOut>,
     #[serde(default)]
     pub(crate) reboots: Vec<ListedReboot>,
-    /// Whether the coordinator decides from observed health, as from cluster version 6 on.
+    /// Whether the coordinator bases its decisions on observed service health. True from cluster version 6 on.
     #[serde(default)]
     pub(crate) has_coordinator: bool,
-    /// The instances that the cluster remembers.
+    /// The known service instances, including those that are currently down.
     #[serde(default)]
     pub(crate) instances: Vec<ListedInstance>,
 }
@@ -36,7 +36,7 @@ pub(crate) struct ListedInstance {
     pub(crate) is_redundant: bool,
 }
 
-/// A service that is not healthy on a host that has applied a change. The host has not passed while it has one.
+/// An unhealthy service on a host that has applied a change. It keeps the change from counting as successful there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ServiceFault {
@@ -45,7 +45,7 @@ pub(crate) struct ServiceFault {
     pub(crate) is_final: bool,
 }
 
-/// A host that is out, once for each cause.
+/// A host whose services may be down, and why. A host with several causes has several entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ListedOut {
     pub(crate) host: String,
@@ -63,25 +63,25 @@ pub(crate) struct ListedReboot {
     pub(crate) blocker: Option<ListedBlocker>,
 }
 
-/// A rollout with its hosts, by name.
+/// A rollout as the API lists it, with its hosts sorted by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedRollout {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) at_once: u32,
-    /// None once the keys have changed.
+    /// The active halt. It moves to `ended_halt` once the failed values are changed.
     pub(crate) halt: Option<ListedHalt>,
-    /// The last halt, once the keys have changed.
+    /// The last halt that was ended by a change to the keys.
     pub(crate) ended_halt: Option<ListedHalt>,
     pub(crate) hosts: Vec<ListedHost>,
-    /// The keys of the hooks of all hosts.
+    /// The union of the keys that the participating hooks watch.
     #[serde(default)]
     pub(crate) keys: Vec<String>,
-    /// The revision of the last request for a confirmation.
+    /// The revision at which hosts were last asked to reread their hook files and keys.
     #[serde(default)]
     pub(crate) probe: u64,
-    /// The time at which an operator paused it, in seconds since 1970.
+    /// The Unix time, in seconds, at which an operator paused the rollout.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) paused_at: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -96,20 +96,20 @@ pub(crate) struct ListedHalt {
     pub(crate) index: u64,
     pub(crate) state: String,
     pub(crate) reason: String,
-    /// Seconds since 1970.
+    /// The Unix time of the failure, in seconds.
     pub(crate) time: Option<u64>,
     pub(crate) step: Option<String>,
     pub(crate) output: Option<String>,
-    /// Whether it has output that the caller may not read.
+    /// Whether `output` is omitted because the caller may not read it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether the values work with another hook file, so that only hosts with the failed file or a suspect one are halted.
-    /// The failed file may be an edit or a host's first one.
+    /// Whether a new or edited hook file is to blame rather than the values, which work with a different file.
+    /// Only hosts with the failed file, or a file suspected of the same mistake, are then halted.
     #[serde(default)]
     pub(crate) is_of_file: bool,
-    /// The command that ends it, for the console.
+    /// The `etcdctl` command that ends the halt, for display in the web console.
     #[serde(default)]
     pub(crate) resume_command: String,
     /// The possible causes of an active halt, from cluster version 6 on.
@@ -117,7 +117,7 @@ pub(crate) struct ListedHalt {
     pub(crate) suspects: Option<Vec<Suspect>>,
 }
 
-/// A host in a rollout. `index` and `state` are those that its phase is about.
+/// A host's status in a rollout. `index` and `state` identify the key version that `phase` refers to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedHost {
@@ -138,28 +138,28 @@ pub(crate) struct ListedHost {
     pub(crate) set_aside: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) service_fault: Option<ServiceFault>,
-    /// The text of `waits_for`, and the command that overrides it, for the console.
+    /// A description of why the host is waiting, for display in the web console next to `override_command`.
     pub(crate) wait_reason: Option<String>,
     pub(crate) override_command: Option<String>,
     pub(crate) out: Option<OutCause>,
-    /// Whether an operator has drained it.
+    /// Whether an operator has drained the host.
     #[serde(default)]
     pub(crate) is_drained: bool,
-    /// Whether its last step came from an agent of 0.2.0, or below cluster version 5.
+    /// Whether the host's last request predates the shared queue: it came from a 0.2.0 agent, or below cluster version 5.
     #[serde(default)]
     pub(crate) lacks_rule: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
     #[serde(default)]
     pub(crate) has_never_passed: bool,
-    /// The last probe that it has confirmed.
+    /// The revision of the last confirmation request ([`ListedRollout::probe`]) that the host has answered.
     #[serde(default)]
     pub(crate) confirmed: u64,
-    /// The digest of its hook file.
+    /// The digest of the host's hook file.
     pub(crate) file: Option<String>,
 }
 
-/// A drain of a host.
+/// An active drain, which keeps a host out of service for maintenance or a reboot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drain {
     pub(crate) host: String,
@@ -167,27 +167,28 @@ pub(crate) struct Drain {
     pub(crate) reason: String,
 }
 
-/// The records of one host.
+/// A host's own drains, rollout registrations and turns, as the API returns them to that host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OwnRecords {
     pub(crate) host: String,
     pub(crate) revision: u64,
     pub(crate) drains: Vec<Drain>,
-    /// The rollouts in which it is registered.
+    /// The rollouts in which the host is registered.
     pub(crate) rollouts: Vec<Group>,
-    /// The rollouts in which it holds a turn.
+    /// The rollouts in which the host holds a turn.
     pub(crate) turns: Vec<Group>,
-    /// The turns whose command runs.
+    /// The rollouts in which the host holds a turn and is currently running its command.
     #[serde(default)]
     pub(crate) running: Vec<Group>,
-    /// The keys of its services that another host has taken over, in the form of `to_service_keys`. They need not return.
+    /// The host's services that have failed over elsewhere and need not come back, as keys normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
-    /// The keys whose withdrawal every follower must confirm before the host may reboot, in the same form.
+    /// The announced keys whose removal every watching hook (such as a load balancer's) must confirm before the host reboots.
+    /// They are normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) needs_followers: Vec<String>,
-    /// Whether turns and reboots share one queue, as from cluster version 5 on.
+    /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
     #[serde(default)]
     pub(crate) has_rule: bool,
 }
@@ -201,10 +202,11 @@ pub(crate) struct HostDrains {
 }
 
 impl ListedRollout {
-    /// Returns whether one of its keys is at, above or below a prefix.
+    /// Returns whether any of the rollout's keys is at, above or below `prefix`.
     pub(crate) fn overlaps(&self, prefix: &str) -> bool {
         let to_directory = |key: &str| format!("{}/", key.trim_end_matches('/'));
         let prefix = to_directory(prefix);
+
         let mut keys = self
             .keys
             .iter()
@@ -215,12 +217,12 @@ impl ListedRollout {
 }
 
 impl ListedHalt {
-    /// The step of a halt whose host lost a service after it had passed.
+    /// The value of [`Self::step`] when a service went down after its host had successfully applied the change.
     pub(crate) const OBSERVATION: &str = "observation";
 }
 
 impl ListedHost {
-    /// Returns whether its hook is held: it keeps the files of another cluster.
+    /// Returns whether the host's hook is on hold, keeping the files that it rendered from a previous cluster.
     pub(crate) fn is_held(&self) -> bool {
         self.state == View::NONE
     }
@@ -240,7 +242,7 @@ impl From<OwnRecords> for HostDrains {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OwnName {
     pub(crate) host: String,
-    /// The address by which the members know it, if that was asked for and is known.
+    /// The host's address as the members see it, if it was requested and is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<String>,
 }

@@ -11,12 +11,12 @@ use crate::api::Api;
 #[serde(default)]
 pub(crate) struct KeyScope {
     pub(crate) api: Api,
-    /// The hook's keys. The first one names its rollout, if it has one.
+    /// The watched keys. If the hook uses a rollout, the first key identifies that rollout.
     pub(crate) keys: Vec<String>,
     pub(crate) recursive: bool,
 }
 
-/// The progress of a state hook. Each index is that of a consistent version of its keys, or a revision in v3.
+/// The progress of a state hook. Each index (a revision in v3) identifies a consistent snapshot of the hook's keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookProgress {
@@ -24,21 +24,21 @@ pub(crate) struct HookProgress {
     pub(crate) scope: KeyScope,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_rollout: bool,
-    /// The index up to which all changes are in its files, and its command and `verify` have passed.
+    /// The index up to which the hook has rendered all changes, and successfully run its command and `verify`.
     pub(crate) applied: u64,
-    /// The index of the version that it is applying now.
+    /// The index of the key version that the hook is currently applying.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u64>,
-    /// The index of the last version that it tried, and that failed or gave way to a newer one before it had passed.
+    /// The index of the last attempted key version that failed, or was superseded before it could succeed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) abandoned: Option<u64>,
-    /// Its failure, until an attempt passes.
+    /// The hook's current failure, cleared by the next successful attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<HookFailure>,
-    /// The reason why it cannot try any change, such as a missing permission.
+    /// The reason why the hook cannot attempt any change, such as a missing permission.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inability: Option<String>,
-    /// Whether its hook file or a template on its host has changed since it last passed.
+    /// Whether the hook file or a local template has changed since the hook last succeeded.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_edited: bool,
 }
@@ -51,7 +51,7 @@ pub(crate) struct HookFailure {
     pub(crate) first_index: u64,
     /// The index of the latest version that is known to fail.
     pub(crate) index: u64,
-    /// The failed step and its result. It has no command output and no values, because it is written to the log.
+    /// The failed step and its result. Excludes command output and key values, because it is stored in the Raft log.
     pub(crate) reason: String,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_rolling_back: bool,

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The directory of the lock, of the notes, and of locksmith's other groups.
+/// The key directory that holds the reboot lock, the descriptions of its holders, and locksmith's other lock groups.
 pub(crate) const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
 
-/// The description of a holder, which locksmith does not write.
+/// A description of a host that holds the reboot lock. This is an extension that locksmith does not write.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Note {
     pub(crate) name: String,
@@ -13,7 +13,7 @@ pub(crate) struct Note {
 }
 
 impl Note {
-    /// Returns the key of the note for a machine id.
+    /// Returns the key that stores the description of the lock holder with machine ID `id`.
     pub(crate) fn key(id: &str) -> String {
         format!("{DIRECTORY}/hosts/{id}")
     }
@@ -50,7 +50,7 @@ impl Semaphore {
     }
 
     pub(crate) fn to_json(&self) -> String {
-        // Numbers and strings always have a JSON form.
+        // Ignore the error case, because numbers and strings always serialize.
         serde_json::to_string(self).unwrap_or_default()
     }
 
@@ -58,12 +58,12 @@ impl Semaphore {
         self.holders.as_deref().unwrap_or_default()
     }
 
-    /// Returns the number of further holders that it admits. The lower count wins if an edit has left two.
+    /// Returns the number of free slots. If a manual edit made `free` disagree with the holder list, the lower count wins.
     pub(crate) fn available(&self) -> i64 {
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }
 
-    /// Adds a holder, unless it is one.
+    /// Takes a slot for machine `id`, unless that machine already holds one.
     pub(crate) fn add(&mut self, id: &str) {
         let holders = self.holders.get_or_insert_default();
         if !holders.iter().any(|holder| holder == id) {
@@ -73,7 +73,7 @@ impl Semaphore {
         }
     }
 
-    /// Removes a holder, if it is one.
+    /// Releases the slot of machine `id`, if that machine holds one.
     pub(crate) fn remove(&mut self, id: &str) {
         if let Some(holders) = &mut self.holders
             && let Some(position) = holders.iter().position(|holder| holder == id)
@@ -83,7 +83,7 @@ impl Semaphore {
         }
     }
 
-    /// Sets the maximum, and counts the free slots again. The holders stay.
+    /// Sets the maximum number of holders and recomputes the free slots, without evicting any holder.
     pub(crate) fn set_max(&mut self, max: i64) {
         (self.max, self.free) = (max, max.saturating_sub(self.count()));
     }

@@ -1,7 +1,7 @@
-//! The requests that change records, and their response.
+//! The API requests that change rollouts and drains, and their response.
 //!
-//! Each has `seen`, the last revision of the records that its sender knows. It has no effect on a record that has changed
-//! since, so a late duplicate cannot undo a newer step.
+//! Each request carries `seen`, the last fleet revision that its sender knows. The request has no effect on a record
+//! that has changed since that revision, so a delayed duplicate cannot undo a newer request.
 
 use std::fmt;
 
@@ -15,14 +15,14 @@ use super::{
 /// The key of CoreOS's reboot lock. A caller that may write it may drain its own host for a reboot.
 pub(crate) const REBOOT_LOCK: &str = "/coreos.com/updateengine/rebootlock/semaphore";
 
-/// The position of a host in a rollout.
+/// A host's progress in a rollout, as the API reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Phase {
     Applied,
     Waiting,
     Changing,
-    /// The change has failed, and the rollback runs.
+    /// The change has failed, and the host is rolling it back.
     RollingBack,
     /// The change has failed, and the host is broken.
     Failed,
@@ -37,7 +37,7 @@ impl Phase {
         self.is_undone() || matches!(self, Self::RollingBack | Self::Failed)
     }
 
-    /// Returns whether the host has failed, and is as it was before.
+    /// Returns whether the change failed, but the host's files were restored or never replaced.
     pub(crate) fn is_undone(self) -> bool {
         matches!(self, Self::RolledBack | Self::Rejected)
     }
@@ -60,11 +60,11 @@ impl Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Condition {
-    /// Its files have passed.
+    /// The host's current files were applied successfully.
     Working,
-    /// It has never had files that passed, and needs no turn.
+    /// The host has never applied files successfully, so it needs no turn.
     New,
-    /// It has begun a change, which has neither passed nor been rolled back.
+    /// The host began a change that has neither succeeded nor been rolled back.
     Unfinished,
 }
 
@@ -79,30 +79,30 @@ pub(crate) enum Condition {
 pub(crate) enum RolloutStep {
     /// Reports that the host is up to date, which ends its turn.
     Applied { view: View },
-    /// Asks for permission to apply a view.
+    /// Asks for permission to apply the key version `view`.
     Ask {
         view: View,
         condition: Condition,
-        /// Whether the host is broken by this same state, and cannot roll back.
+        /// Whether these same values have already broken the host, which cannot roll back.
         is_retry: bool,
-        /// Whether it has waited long enough for the hosts that go before it.
+        /// Whether the host has timed out waiting for higher-priority hosts to take their turns.
         is_overdue: bool,
     },
-    /// Reports a failure, which halts the state. `phase` tells what it has left.
+    /// Reports a failure to apply `view`, which may halt the rollout. `phase` is the state that the host was left in.
     Failed {
         view: View,
         phase: Phase,
         reason: String,
         is_new: bool,
     },
-    /// Reports that the host cannot begin, which ends its turn and halts nothing. From cluster version 5 on.
+    /// Reports that the host cannot start the change, which ends its turn without a halt. Needs cluster version 5.
     Unable { view: View, reason: String },
-    /// Ends the registration.
+    /// Unregisters the host from the rollout.
     Leave,
 }
 
 impl RolloutStep {
-    /// Returns the view that the step is about.
+    /// Returns the key version that this step refers to, or `None` for `Leave`.
     pub(crate) fn view(&self) -> Option<&View> {
         match self {
             Self::Applied { view }
@@ -113,7 +113,7 @@ impl RolloutStep {
         }
     }
 
-    /// Returns the same as [`RolloutStep::view`], for changing it.
+    /// Returns a mutable reference to the key version that this step refers to, or `None` for `Leave`.
     pub(crate) fn view_mut(&mut self) -> Option<&mut View> {
         match self {
             Self::Applied { view }
@@ -125,7 +125,7 @@ impl RolloutStep {
     }
 }
 
-/// A step, with the settings of the host's hook. The first one registers the host.
+/// A host's rollout request, with its hook's settings. The first request registers the host in the rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Request {
@@ -133,19 +133,19 @@ pub(crate) struct Request {
     pub(crate) at_once: u32,
     pub(crate) recursive: bool,
     pub(crate) step: RolloutStep,
-    /// None from an agent of 0.2.0. In JSON, `hook` is the name of the group.
+    /// The hook's details, which 0.2.0 agents do not send. Serialized as `facts`, because [`Group`] already uses `hook`.
     #[serde(rename = "facts", default, skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<HookFacts>,
 }
 
 impl Request {
-    /// Returns whether a rollback waits for the response.
+    /// Returns whether the host is waiting for the response before it rolls back.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self.step, RolloutStep::Failed { phase, .. } if phase == Phase::RollingBack)
     }
 }
 
-/// The body of a step in the API.
+/// The HTTP body of a host's rollout request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HostStep {
     #[serde(flatten)]
@@ -160,11 +160,11 @@ pub(crate) struct Order {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) host: Option<String>,
-    /// The current revision, if it is absent.
+    /// The last fleet revision that the sender has seen. Defaults to the current revision.
     pub(crate) seen: Option<u64>,
 }
 
-/// The origin of a drain. A host can have one of each.
+/// The reason for a drain. A host can be drained for both reasons at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Cause {
@@ -172,36 +172,36 @@ pub(crate) enum Cause {
     Reboot,
 }
 
-/// A request to begin a drain or, without a reason, to end it.
+/// A request that begins a drain if `reason` is set, and ends it otherwise.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DrainOrder {
     pub(crate) cause: Cause,
     pub(crate) reason: Option<String>,
-    /// Makes a reboot wait for room or, without a reason, leave the queue. From cluster version 5 on.
+    /// The parameters for queueing a reboot. If `reason` is `None`, the reboot leaves the queue. Needs cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<RebootQueueing>,
-    /// The current revision, if it is absent.
+    /// The last fleet revision that the sender has seen. Defaults to the current revision.
     pub(crate) seen: Option<u64>,
 }
 
-/// The response to a request.
+/// The cluster's response to a rollout, drain or reboot request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Response {
-    /// The `seen` of the next request.
+    /// The current fleet revision, which the sender passes as `seen` in its next request.
     pub(crate) revision: u64,
     pub(crate) verdict: Verdict,
-    /// None below cluster version 5, and for an agent of 0.2.0.
+    /// The sender's queue status. `None` below cluster version 5, and for 0.2.0 agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) news: Option<TurnNews>,
-    /// The exact cause of a wait, where `verdict` has the nearest one that earlier releases can parse. With an accepted
-    /// drain or override, it warns of what that takes down.
+    /// The exact reason for a wait, which `verdict` only approximates for older clients.
+    /// For an accepted drain or override, this is instead a warning about the outage that it causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocker: Option<ListedBlocker>,
 }
 
 impl Response {
-    /// Creates a response without news.
+    /// Creates a response without a queue status or a blocker.
     pub(crate) fn new(revision: u64, verdict: Verdict) -> Self {
         Self {
             revision,
@@ -216,47 +216,48 @@ impl Response {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
-    /// It was carried out; a host that asked may begin.
+    /// The request was carried out. A host that asked for a turn may begin its change.
     Accepted,
-    /// It must be sent again with the new revision, if it is still wanted.
+    /// The request was based on a stale revision. The sender may retry with the revision from the response.
     Outdated,
     Wait(Obstacle),
 }
 
-/// The reason why a host may not begin.
+/// The reason why a host may not yet begin its change or reboot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub(crate) enum Obstacle {
-    /// The state has failed on this host.
+    /// The rollout is halted because the change failed on `host`.
     Halted { host: String, reason: String },
-    /// All turns are taken, one by this host.
+    /// All turns are taken, and `host` holds one of them.
     Busy {
         host: String,
-        /// Whether that is the name of the host that asks, under which another daemon has the turn.
+        /// Whether the turn is held by another daemon that uses the requester's own host name.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         namesake: bool,
     },
-    /// This host goes first.
+    /// The named `host` is ahead of the requester in the queue.
     Precedence { host: String },
-    /// The hook is recursive on this host, and not on the one that asks, which sees other keys.
+    /// The hook is recursive on `host` but not on the requester, so the two see different keys.
     Recursive { host: String },
-    /// The host that asks is drained for a reboot.
+    /// The requesting host is drained for a reboot.
     Rebooting,
-    /// This host takes the last room. It is the one that asks if another of its hooks runs.
+    /// The named `host` is out of service and uses up the `at-once` limit.
+    /// It is the requester itself if another of the requester's hooks is running.
     Out { host: String, cause: OutCause },
-    /// The host that asks has the last announced instance of a service, and this host has another.
+    /// The requester has the last announced instance of `service`, and must wait for the instance on `host` to return.
     #[serde(rename = "last-instance")]
     LastInstance {
         service: String,
         host: String,
         cause: OutCause,
     },
-    /// An operator has drained the host that asks.
+    /// An operator has drained the requesting host.
     Drained,
 }
 
 impl Obstacle {
-    /// Returns the host that is waited for.
+    /// Returns the host that causes the wait, if any.
     pub(crate) fn host(&self) -> Option<&str> {
         match self {
             Self::Halted { host, .. }
@@ -269,7 +270,7 @@ impl Obstacle {
         }
     }
 
-    /// Returns the command that lets the waiter go on without that host.
+    /// Returns the `etcdctl` command that ends the wait by releasing the blocking host, if a release would help.
     pub(crate) fn advice(&self) -> Option<String> {
         match self {
             Self::Busy { host, .. }
@@ -282,7 +283,7 @@ impl Obstacle {
         }
     }
 
-    /// Returns the nearest obstacle that an agent of 0.2.0 on the host `own` can parse.
+    /// Converts this obstacle to the closest variant that a 0.2.0 agent can parse. `own` is that agent's host name.
     pub(crate) fn into_released(self, own: &str) -> Self {
         if !matches!(
             self,
@@ -290,6 +291,7 @@ impl Obstacle {
         ) {
             return self;
         }
+
         Self::Busy {
             host: self.host().unwrap_or(own).to_owned(),
             namesake: false,

@@ -1,4 +1,4 @@
-//! The identity of a rollout, and the states of its keys.
+//! The types that identify a rollout and a version of its keys.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,37 +19,39 @@ impl Group {
     }
 }
 
-/// The keys of a hook, as one host has read and rendered them.
+/// A version of a hook's keys, identified by digests of what one host read and rendered.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct View {
-    /// The index of the listing. Hosts see the same state at different indices.
+    /// The store index at which the keys were read. Hosts may read identical values at different indices.
     pub(crate) index: u64,
     /// The digests of the values and of the whole listing; see [`View::to_state`].
     pub(crate) state: String,
     /// The digest of the rendered files, which may differ between hosts.
     pub(crate) content: String,
-    /// The keys that the host may not read. A member checks and removes this, so the log does not have it.
+    /// The keys that the host lacks permission to read. The receiving member checks and clears this before replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
 }
 
-/// The keys that a listing would lack if they existed. Its digest would then differ from that of other hosts, as for a later state.
+/// The part of a hook's keys that permissions hide from a host. Hidden keys would make the host's digest differ from
+/// other hosts' digests, which could be mistaken for a newer version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Gap {
-    /// The hook's own v3 key.
+    /// The watched v3 key itself is unreadable.
     Key,
-    /// Some or all of the keys below it.
+    /// Some or all of the keys below the watched key are unreadable.
     Below,
-    /// The listing has keys that the host cannot follow, and would keep them if they were deleted.
+    /// The host has read keys that it cannot watch, so it would not notice their deletion.
     Stale,
 }
 
 impl View {
-    /// The digest of a host that has no state of this cluster.
+    /// The placeholder digest for a host that has applied no keys from this cluster.
     pub(crate) const NONE: &str = "none";
 
-    /// Returns the view of such a host. At index 0, it neither completes a rollout nor ends a halt.
+    /// Returns the view of a host that has applied no keys from this cluster.
+    /// Its index is 0, so it neither completes a rollout nor ends a halt.
     pub(crate) fn none() -> Self {
         let [state, content] = [Self::NONE; 2].map(String::from);
         Self {
@@ -59,19 +61,19 @@ impl View {
         }
     }
 
-    /// Returns a state from the digest of the keys that have values, and that of the listing with its directories.
+    /// Builds [`View::state`] from two digests: `values` covers the keys with values, and `listing` also covers directories.
     /// Both are shortened, to fit the 64 bytes that a record allows.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
     }
 
-    /// Returns whether the views differ in empty directories at most. A hidden v2 key creates directories without an event, so
-    /// hosts disagree about them.
+    /// Returns whether both views have the same keys and values. Empty directories are ignored: hosts may disagree
+    /// about them, because writing a hidden v2 key creates directories without an event.
     pub(crate) fn has_values_of(&self, other: &Self) -> bool {
         self.state.split('+').next() == other.state.split('+').next()
     }
 
-    /// Returns whether applying either view has the same effect.
+    /// Returns whether both views have the same values and render the same files.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.has_values_of(other) && self.content == other.content
     }

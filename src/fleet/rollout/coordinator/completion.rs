@@ -1,4 +1,4 @@
-//! The end of a rollout, and of a host's absence after a drain or a reboot.
+//! Detection of when a rollout has finished, and when a host is back in service after a drain or reboot.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, View};
 
-/// The time after which a rollout ends although some hosts have not asked for the change, for example a stopped hook.
+/// The idle time after which a rollout ends even though some hosts (e.g. with a stopped hook) never requested the change.
 const QUIET_LIMIT: Duration = Duration::from_secs(60);
 
 /// The longest time for which a host counts towards `at-once` after its drain. A service that is still down then counts
 /// like any other failed instance.
 const RETURN_LIMIT: Duration = Duration::from_secs(15);
 
-/// Ends the rollouts and absences that are complete.
+/// Finishes completed rollouts, and marks hosts that have returned from a drain as back in service.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -74,7 +74,7 @@ fn has_returned(
         || timers.elapsed(Timer::Returning(host.to_owned())) >= RETURN_LIMIT
 }
 
-/// Returns the rollout after its end, or none if it continues or nothing changes.
+/// Returns an updated copy of `rollout` if it has just finished or has new known-good values, and `None` otherwise.
 fn finish_rollout(
     state: &FleetState,
     timers: &mut Timers,
@@ -117,7 +117,7 @@ fn finish_rollout(
     Some(finished)
 }
 
-/// Returns whether the rollout is incomplete without a host.
+/// Returns whether the rollout must wait for `host`. It does not wait for drained, released, dead or faulty hosts.
 pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let is_left_out =
         state.has_drain(host, Cause::Operator) || participant.priority == Priority::Released;
@@ -134,7 +134,7 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
     !is_left_out && !is_dead && !is_faulty
 }
 
-/// Returns the version of the keys that all expected hosts have applied, if at least one of them works with it.
+/// Returns the key version that all required hosts have applied, provided that the services are up on at least one of them.
 fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
     let expected = || {
         rollout
@@ -153,7 +153,7 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
     is_common.then_some(view)
 }
 
-/// Returns the version of the keys that has passed on every host that asked for it.
+/// Returns the key version being rolled out, if it has got past the canary stage.
 fn find_rolled_values(rollout: &Rollout) -> Option<&View> {
     if let RolloutState::Rolling { passed, .. } = &rollout.state {
         Some(passed)

@@ -7,7 +7,7 @@ use crate::fleet::rollout::change::{RECORDS_MAX, check_drain};
 use crate::fleet::rollout::state::{Absence, FleetState, Priority, QueuedReboot, Ticket};
 use crate::fleet::rollout::{Cause, RebootRequest, Refusal, Verdict};
 
-/// A request to begin a drain or, without a reason, to end it.
+/// A request that begins a drain if `reason` is set, and ends it otherwise.
 pub(super) struct Drain<'a> {
     pub(super) host: &'a str,
     pub(super) cause: Cause,
@@ -15,7 +15,7 @@ pub(super) struct Drain<'a> {
     pub(super) seen: u64,
     /// Whether the sender may make other hosts wait.
     pub(super) is_trusted: bool,
-    /// Whether an operator wants the drain whatever it takes down.
+    /// Whether the operator has forced the drain, even if it causes an outage.
     pub(super) is_forced: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // An agent of 0.2.0 knows no queue. Apply the same rules to its reboot, but keep no place for it.
+        // Check the reboot but do not leave it queued, because this request comes from a 0.2.0 agent, which cannot queue.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             state.update_host(host, |record| record.reboot = None);
@@ -49,7 +49,7 @@ pub(super) fn set_drain(
     Ok(answer)
 }
 
-/// Drains a host for its reboot once the rules allow that. A request without a reason leaves the queue.
+/// Queues a host's reboot, and drains the host once that is safe. A request without a `reason` cancels the queued reboot.
 pub(super) fn request_reboot(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -91,7 +91,7 @@ pub(super) fn request_reboot(
     Ok(answer)
 }
 
-/// Checks a request against the limits, and returns whether no drain has changed since its sender last looked.
+/// Validates the request, and returns whether no drain has changed since the revision that its sender has `seen`.
 fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
     check_drain(drain.host, drain.reason)?;
 
@@ -126,7 +126,7 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // Outdate earlier requests also if nothing changes, so that a late duplicate cannot reverse this one.
+    // Bump the revision even if nothing changes, so that a delayed earlier request cannot reverse this request.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);

@@ -1,4 +1,4 @@
-//! Decides whether a failure is the change's fault, which halts the rollout, or the host's, which sets the host aside.
+//! Attribution of failures. If the change is to blame, the rollout halts. If the host is, the rollout continues without it.
 
 use super::observations::Evidence;
 use super::redundancy::{Member, list_members};
@@ -13,7 +13,7 @@ use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 /// The longest time by which another host's failure may come first and still count as simultaneous, in seconds.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
-/// The name that hooks report for the step in which their services must be announced again.
+/// The name of the hook step that waits for the host's services to be announced again.
 const RETURN_STEP: &str = "return";
 
 /// A host's report of a failed change.
@@ -26,22 +26,22 @@ pub(super) struct FailureReport<'a> {
     pub(super) facts: &'a HookFacts,
 }
 
-/// The instances of a service on the hosts that a change has not touched.
+/// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number that began to fail at about the given time, or later.
+    /// The number of instances that started failing at about the same time as the examined failure, or later.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
 
-/// The consequence of a failure.
+/// The party held responsible for a failure, which determines how the rollout proceeds.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Blame {
-    /// The rollout halts.
+    /// The change is at fault, so the rollout halts.
     Change(HaltKind),
-    /// The host is set aside.
+    /// The host is at fault, so the rollout continues without it.
     Host(SetAside),
-    /// The host serves no traffic, and retries at its own pace.
+    /// The failure does not affect the rollout, because the host is drained or new. It retries at its own pace.
     Nobody,
 }
 
@@ -71,7 +71,7 @@ pub(super) fn record_failure(
     if let Some(known) = old.state.failure()
         && old.has_failed_with(view)
     {
-        // Keep the first judgement, so that a repeated report does not undo a `resume`.
+        // Reuse the recorded failure, so that a repeated report does not halt a rollout that an operator has resumed.
         failure = known.clone();
     } else {
         let halt = Halt {
@@ -83,7 +83,7 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // The first run of a new hook has broken a live service. Repair that before another host is touched.
+    // If a new hook's first run broke a live service, give this host priority, so that it is repaired before others change.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -108,7 +108,7 @@ pub(super) fn record_failure(
     rollout.participants.insert(host.to_owned(), participant);
 }
 
-/// Halts the rollout, or sets the host aside, because a service has stayed down after the host had passed.
+/// Handles a service that stayed down after its host applied a change: halts the rollout, unless the host is to blame.
 pub(super) fn record_lost_service(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -124,7 +124,7 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // If the values are those from before the rollout, the change was an edit of the hook, and no recovery.
+    // Do not treat unchanged values as a return to known-good values, because the change was then an edit of the hook.
     let has_same_values = rollout
         .known_good
         .first()
@@ -145,7 +145,8 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the other instances of a service whose health says nothing about a rollout's change.
+/// Counts the service's failing and healthy instances on other hosts, as a control group for a failure at Unix time `since`.
+/// Skips instances that a change or a drain may have affected.
 pub(super) fn count_failing_peers(
     state: &FleetState,
     group: &Group,
@@ -188,7 +189,8 @@ pub(super) fn count_failing_peers(
     count
 }
 
-/// Returns whether an instance has failed with a change that has not succeeded yet, even if a reboot has ended its observation.
+/// Returns whether `peer` failed after its host applied the change being rolled out, even if a reboot has ended its
+/// monitoring.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
     state
         .participant(peer.host, group)
@@ -199,7 +201,7 @@ fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bo
         })
 }
 
-/// Returns whether a hook has changed an instance that was working until then.
+/// Returns whether the participant's hook may have broken the service instance `peer`.
 fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_key = |keys: &[String]| keys.iter().any(|other| other == peer.key);
     let is_in_turn = participant
@@ -214,7 +216,7 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // An instance that was down before its turn is evidence only while that same failure lasts.
+    // Also suspect the hook if the instance failed after the change began, even if it had been down before the turn.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -239,7 +241,7 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // A new hook that rolls back has a live service, which endless retries would keep restarting.
+        // Blame the host if it rolls back a live service, to stop endless retries from restarting that service.
         let has_live_service = participant
             .state
             .turn()
@@ -252,7 +254,7 @@ fn assign_blame(
         };
     }
 
-    // A rejection comes from the template or its check, so the health of the service does not explain it.
+    // Skip the health-based excuses for a rejection, because it comes from the template or its check, not from the service.
     if let Some(turn) = participant.state.turn()
         && phase != Phase::Rejected
     {
@@ -306,7 +308,7 @@ fn assign_blame(
     }
 }
 
-/// Returns whether a turn has failed only for lack of instances that another failed hook of its host keeps down.
+/// Returns whether the turn failed only because it waited for services that another hook on the same host has broken.
 fn misses_only_foreign_services(
     state: &FleetState,
     participant: &Participant,
@@ -327,7 +329,7 @@ fn misses_only_foreign_services(
         && missing.all(|(key, _)| is_kept_down(key) && !participant.disrupted.contains(key))
 }
 
-/// Judges a healthy host's failure with values that the fleet has run before. A second one shows that they have become wrong.
+/// Assigns blame for a failure with known-good values: to the host the first time, and to the values if a second host fails.
 fn blame_in_recovery(rollout: &Rollout, host: &str, view: &View) -> Blame {
     let is_second = rollout
         .recovery_failure
@@ -340,7 +342,7 @@ fn blame_in_recovery(rollout: &Rollout, host: &str, view: &View) -> Blame {
     }
 }
 
-/// Halts the rollout if the change is to blame. Returns the reason for setting the host aside, if there is one.
+/// Halts the rollout if the change is to blame. If the host is to blame, returns the reason for continuing without it.
 fn act_on_blame(rollout: &mut Rollout, blame: Blame, halt: Halt) -> Option<SetAside> {
     match blame {
         Blame::Change(cause) => {

@@ -1,4 +1,4 @@
-//! When a halt begins, which hosts it binds, and when it ends.
+//! The rules for when a rollout halts, which hosts the halt blocks, and when it ends.
 
 use std::collections::BTreeSet;
 
@@ -8,14 +8,16 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{ListedHalt, Obstacle, Phase, View};
 
 impl Rollout {
-    /// Returns the halt that keeps a client from a view. Clients take no part in the rollout, and have no exemptions.
+    /// Returns the halt that blocks `view` for a client that is not registered in the rollout.
+    /// The participants' exemptions in [`Self::find_prohibition`] do not apply.
     pub(crate) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         self.halts()
             .find(|halt| halt.blocks(view) && !halt.exempts(host, view))
             .map(to_obstacle)
     }
 
-    /// Returns the halt, or the mismatch between hooks, that keeps a participant from the view that it wants.
+    /// Returns why the participant may not apply its requested keys: a halt, or a `recursive` setting that differs
+    /// between hosts.
     pub(super) fn find_prohibition(
         &self,
         host: &str,
@@ -54,7 +56,7 @@ impl Rollout {
         })
     }
 
-    /// Returns whether a new host asks for the values that the fleet runs, which no halt denies it.
+    /// Returns whether a new host is requesting the good values that other hosts already run. Such a request bypasses halts.
     pub(super) fn wants_fleet_values(&self, participant: &Participant) -> bool {
         let Some(wanted) = participant.wanted() else {
             return false;
@@ -75,7 +77,7 @@ impl Rollout {
         is_last_good || is_idle && self.is_known_good(wanted) && is_running()
     }
 
-    /// Returns the last version that passed before the halt, for a host that has never passed.
+    /// Returns the last good key version, for a new host to use during a halt. Returns `None` if the host is not new.
     pub(crate) fn find_last_good(&self, participant: &Participant) -> Option<&View> {
         if !participant.hook.is_new {
             return None;
@@ -97,7 +99,7 @@ impl Rollout {
         running
     }
 
-    /// Ends the halt if a host's step shows that the values have changed since.
+    /// Ends the halt if the `view` that `host` reports shows that the failed values have since been changed.
     pub(super) fn note_version(&mut self, host: &str, hook: &HookSettings, view: &View) {
         let Some(mut halt) = self.halts().next().cloned() else {
             return;
@@ -111,14 +113,15 @@ impl Rollout {
         }
     }
 
-    /// Returns the halt that a host's failure would cause, without its revision, cause and step.
+    /// Builds the halt for a failure on `host`. The caller fills in `revision`, `cause` and `step`.
     pub(super) fn describe_halt(&self, host: &str, view: &View, reason: &str, time: u64) -> Halt {
         let failed = self.participants.get(host);
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
-        // Suspect every untried hook file, because each may have its host's own paths, so that digests cannot match edits.
+        // Suspect every untried hook file, because host-specific paths can give the same bad edit a different digest
+        // on each host.
         let suspect_files = match self.active_halt() {
-            // Keep the earlier suspects after a retry, which says nothing about the files that were corrected meanwhile.
+            // Keep the earlier list after a retry, so that files corrected in the meantime do not become suspects.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
                 earlier.suspect_files.clone()
             }
@@ -138,7 +141,7 @@ impl Rollout {
         }
     }
 
-    /// Returns the halt that a lost service would cause, without its revision and cause.
+    /// Builds the halt for service `key` going down after `host` applied `view`. The caller fills in `revision` and `cause`.
     pub(super) fn describe_loss(&self, host: &str, view: &View, key: &str, time: u64) -> Halt {
         let reason = format!("/{key} went down after the host had passed");
         Halt {
@@ -147,9 +150,9 @@ impl Rollout {
         }
     }
 
-    /// Halts a version of the keys, unless another host's failure covers it already.
+    /// Halts the rollout with `new`, unless another host's halt already blocks the same key version.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // Replace a halt that one host's success would lift, because this failure says more about the values.
+        // Replace a halt caused by a hook file or a new host, because this failure is stronger evidence against the values.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()
@@ -181,7 +184,7 @@ impl Rollout {
             return;
         }
 
-        // Another host may have seen the fix already. Trust only hooks that read the same keys.
+        // Check whether another host has already seen corrected values. Compare only hooks that read the same keys.
         let is_recursive = self.participants.values().any(|other| other.hook.recursive);
         for other in self.participants.values() {
             if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
@@ -191,7 +194,7 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the hosts that wait with an untried first hook file, after another one has failed with values that work.
+    /// Halts the new hosts whose hook files are untried, after another new host has failed with values known to work.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -204,7 +207,7 @@ impl Rollout {
         });
     }
 
-    /// Narrows or ends the halt because a host has passed with the halted values. `before` is its record until then.
+    /// Narrows or ends the halt after `host` has successfully applied the halted values. `before` is its previous record.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -215,21 +218,21 @@ impl Rollout {
         };
 
         if halt.host != host {
-            // The values work elsewhere, so the fault lies with the host that has never passed.
+            // End a halt caused by a new host, because success on this host shows that the values are not at fault.
             if halt.hook.is_new && !halt.is_of_file {
                 self.end_halt();
             }
             return;
         }
 
-        // A host that has lost its service keeps repeating that it has applied the files, which refutes nothing.
+        // Ignore a repeated `Applied` report, because a host keeps sending it even while its service is down.
         let is_repetition =
             before.state.phase() == Phase::Applied && view.content == halt.view.content;
         if is_repetition && matches!(halt.cause, HaltKind::LostService | HaltKind::FailedRecovery) {
             return;
         }
 
-        // If the edit was reverted, the edits that have reached other hosts since the failure are no corrections.
+        // If the host recovered by reverting its hook file, suspect all other hosts' edits, since none is known to be a fix.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -252,7 +255,7 @@ impl Rollout {
         }
     }
 
-    /// Ends the halt of a hook file once no host is left that would apply that file.
+    /// Ends a halt caused by a bad hook file, once no host is still waiting to apply that file.
     pub(super) fn end_halt_of_replaced_file(&mut self) {
         if self
             .active_halt()
@@ -262,7 +265,7 @@ impl Rollout {
         }
     }
 
-    /// Ends a halt that its host has refuted, unless another host has failed with the same values.
+    /// Ends a halt whose host has since succeeded, or transfers it to another host that failed with the same values.
     fn hand_halt_over(&mut self, refuted: &Halt) {
         let successor = self.others(&refuted.host).find_map(|(host, other)| {
             let failure = other.state.failure()?;
@@ -295,9 +298,9 @@ impl Rollout {
         }
     }
 
-    /// Returns the halt for another host that has passed with the same values, and has lost its service since.
+    /// Returns a halt to replace `refuted`, if another host applied the same values and its service then went down.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
-        // A pass with other files is a correction, which the hosts that are down need.
+        // Do not halt if the host succeeded with different files, because hosts that are down need that fix.
         let passed = self.participants.get(&refuted.host)?;
         if passed.view.content != refuted.view.content {
             return None;
@@ -323,8 +326,8 @@ impl Rollout {
         })
     }
 
-    /// Returns whether a hook reads other keys than the failed one, so that its digests cannot show a fix. Only the failed
-    /// host can then end the halt.
+    /// Returns whether `hook` watches different keys than the hook that caused `halt`.
+    /// Its digests then cannot show a fix, so it must wait for the failed host to end the halt.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
@@ -332,7 +335,7 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Returns a host with a recursive hook, if this hook is not recursive and sees other keys than all such hosts.
+    /// Returns another host whose hook is recursive, if `hook` is not recursive and `view` matches no recursive host's keys.
     fn find_wider_hook<'a>(
         &'a self,
         host: &'a str,
@@ -356,7 +359,7 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the first hook files that are about to restart a live service, and have not passed on any host.
+    /// Lists the digests of new hooks' files that are waiting to restart a live service, and have not succeeded on any host.
     fn list_first_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other
@@ -383,7 +386,7 @@ impl Rollout {
             .any(|other| other.passed_file.is_some() && other.passed_file == hook.file)
     }
 
-    /// Returns whether a host has yet to apply the hook file that failed, or a suspect one.
+    /// Returns whether any host has yet to apply a hook file that `halt` blames or suspects.
     fn is_file_pending(&self, halt: &Halt) -> bool {
         let is_pending = |other: &Participant| {
             other.state.phase() != Phase::Applied && halt.covers_file(&other.hook)

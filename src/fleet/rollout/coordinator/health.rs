@@ -1,4 +1,4 @@
-//! The health of each instance, and when the cluster learns and forgets one.
+//! Tracking of service instances: discovering them, rating their health, and forgetting them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::fleet::rollout::{Change, RebootRequest};
 /// The time for which a deliberately stopped instance is still remembered, so that a stop and a start count as a restart.
 const STOP_GRACE: Duration = Duration::from_secs(7);
 
-/// The silence after which an ephemeral instance is forgotten.
+/// The time without a report from its host after which an ephemeral instance is forgotten.
 const EPHEMERAL_SILENCE: Duration = Duration::from_secs(10 * 60);
 
-/// Remembers the instances that a request names. They are all that is known about a host that cannot report.
+/// Records the service instances listed in a request, so that they are known even if their host sends no reports.
 pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>, change: &Change) {
     let (host, keys, is_trusted) = if let Change::Step {
         host,
@@ -37,7 +37,7 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // Do not let a local user without rights add to what a host's own daemon reports.
+    // Ignore an unauthenticated sender if the host's daemon reports, so that a local user cannot add instances.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }
@@ -51,7 +51,7 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
     }
 }
 
-/// Brings the instances and the silence of all hosts up to date.
+/// Updates the health of every service instance, and records which hosts have stopped reporting.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     learn_from_reports(state, evidence);
     if state.is_migrating && timers.elapsed(Timer::Migrating) >= SILENCE {
@@ -92,7 +92,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Attributes the failure of an instance that was working to the hook that runs a command on its host.
+/// Records a failing instance as disrupted by each hook that is currently running a command on its host.
 fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     let is_failing = state
         .instance(host, key)
@@ -109,7 +109,7 @@ fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
 }
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
-    // A fleet that never had a rollout or a drain has no record that could show the migration.
+    // Treat revision 1 as a migration too, because a fleet without earlier records never gets `is_migrating` set.
     let is_first_observation = state.is_migrating || state.revision == 1;
 
     for (host, report) in evidence.observed.hosts {
@@ -133,7 +133,8 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
     }
 }
 
-/// Remembers the keys `/services/NAME/HOST` of the hosts that report no announcer, for example because a daemon has no socket.
+/// Discovers instances from `/services/NAME/HOST` keys, for hosts that report no announcers (e.g. if the daemon has
+/// no socket).
 fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, hosts: &BTreeSet<&str>) {
     let lacks_announcers = |host: &str| {
         let report = evidence.observed.hosts.get(host);
@@ -177,7 +178,7 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // A restart of all members loses the reports, so only the records show that the host used to send them.
+        // Fall back on the records to tell whether the host used to report, because restarting all members loses the reports.
         None => state
             .instances_of(host)
             .any(|(_, instance)| instance.is_reported),
@@ -200,7 +201,7 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
     }
 }
 
-/// Records which hooks of a host are not running, and takes those out of the queue until they ask again.
+/// Records which of a host's hooks are not running, and suspends their requests for a turn.
 fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidence<'_>, host: &str) {
     let report = evidence.observed.hosts.get(host);
 
@@ -217,7 +218,7 @@ fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidenc
     }
 }
 
-/// Returns an instance as it is now, or none if the cluster forgets it.
+/// Returns the instance's updated record, or `None` if the record should be removed.
 fn observe_instance(
     state: &FleetState,
     evidence: &Evidence<'_>,
@@ -234,7 +235,7 @@ fn observe_instance(
     } else if let Some(deadline) = evidence.find_deadline(key)
         && instance.is_reported
     {
-        // A key that is renewed without any report belongs to an announcer that can no longer send one.
+        // Stop expecting reports if the key is renewed without any, because the announcer is alive but cannot report.
         instance.is_reported =
             !timers.was_renewed(Timer::Unreported(host.to_owned(), key.to_owned()), deadline);
     }
@@ -289,7 +290,7 @@ fn describe(instance: &mut ServiceInstance, announcer: &ObservedService) {
     instance.is_unproven = false;
 }
 
-/// Returns the health that an instance's key and its announcer show. The key is current, while the report may lag.
+/// Derives an instance's health from its key and its announcer's reported state. The key is current, but the report may lag.
 fn rate(
     state: &FleetState,
     evidence: &Evidence<'_>,
@@ -325,7 +326,7 @@ fn rate(
     }
 }
 
-/// Returns whether a reporting host claims a key. Hosts that hand a role to each other may share one key.
+/// Returns whether any live host reports that it announces `key`. Hosts that fail over to each other may share a key.
 fn is_claimed_elsewhere(evidence: &Evidence<'_>, key: &str) -> bool {
     let claims = |report: &ObservedHost| {
         report

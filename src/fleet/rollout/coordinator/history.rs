@@ -1,4 +1,4 @@
-//! The history of the keys, as far as the coordinator needs it.
+//! The coordinator's interface to the history of key changes.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +12,11 @@ pub(crate) trait ChangeHistory {
 
     fn find_change(&self, id: u64) -> Option<KeyChange>;
 
-    /// Returns whether a key of the scope was written or removed after an index, and has neither a record in the
-    /// history nor a TTL or a lease.
+    /// Returns whether a key in `scope` was written or removed after index `after` without being recorded in the history.
+    /// Keys with a TTL or a lease are ignored.
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool;
 
-    /// Fails with the reason if the author of a change could not undo it now.
+    /// Checks that the author of change `id` could undo it now, and returns the reason if not.
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection>;
 }
 
@@ -29,21 +29,21 @@ pub(crate) struct UndoObjection(pub(crate) &'static str);
 pub(crate) struct KeyChange {
     pub(crate) id: u64,
     pub(crate) api: Api,
-    /// The index of its keyspace before the change.
+    /// The keyspace's index just before the change.
     pub(crate) since: u64,
     /// The time of the change, in seconds since 1970.
     pub(crate) time: u64,
-    /// Whether it is from before cluster version 6. It then gets no outcome, and `since` is an estimate.
+    /// Whether the change predates cluster version 6. If so, its outcome is not tracked, and `since` is an estimate.
     pub(crate) is_legacy: bool,
-    /// Whether it is an ordinary write, as opposed to an apply or an undo.
+    /// Whether the change is an ordinary write, as opposed to an apply or an undo.
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
-    /// The ID of the change that it undoes.
+    /// The ID of the earlier change that this change undoes.
     pub(crate) undoes: Option<u64>,
     pub(crate) keys: BTreeMap<String, ValueChange>,
 }
 
-/// The digests of a key's values before and after a change. A missing key has none.
+/// The digests of a key's value before and after a change. `None` means that the key did not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ValueChange {
     pub(crate) before: Option<u64>,

@@ -1,4 +1,4 @@
-//! The state hooks in the reports of the hosts.
+//! The status of state hooks, as extracted from the hosts' reports.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,23 @@ pub(crate) struct HookReports {
     pub(crate) is_incomplete: bool,
 }
 
-/// The state hooks in one report.
+/// The status of the state hooks in one host's report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportedHooks {
     pub(crate) is_silent: bool,
     pub(crate) hooks: BTreeMap<Group, ReportedHook>,
-    /// The state of the host's `hooks-from`.
+    /// The status of the host's `hooks-from` source, which loads hook definitions from keys.
     pub(crate) source: Option<HookSource>,
-    /// Whether the host has proven its name and may read those prefixes. Only then can a rejected hook cause an undo.
+    /// Whether the host is authenticated and may read its `hooks-from` prefixes. Only then can a rejected hook cause an undo.
     pub(crate) is_source_trusted: bool,
-    /// The key that holds each hook, by the hook's name. Local hooks are missing.
+    /// The key that stores each hook's definition, by hook name. Hooks defined in local files have no entry.
     pub(crate) hook_keys: BTreeMap<String, String>,
 }
 
-/// One state hook in a report.
+/// The status of one state hook, as its host reports it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportedHook {
     pub(crate) progress: HookProgress,
-    /// Whether its host has proven its name and may read its keys. Only then can its failure cause an undo.
+    /// Whether the host is authenticated and may read the hook's keys. Only then can the hook's failure cause an undo.
     pub(crate) is_trusted: bool,
 }

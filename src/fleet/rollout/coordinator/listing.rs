@@ -1,4 +1,4 @@
-//! The records and the queue, as the API shows them.
+//! Conversion of the fleet records and the queue to their API representation.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{Cause, Group, ListedChange};
 
 impl FleetState {
-    /// Lists the records of one host.
+    /// Returns a host's own drains, rollout registrations and turns.
     pub(crate) fn own(&self, host: &str) -> OwnRecords {
         let list_groups = |is_listed: fn(&Participant) -> bool| {
             self.hooks_of(host)
@@ -42,8 +42,8 @@ impl FleetState {
         }
     }
 
-    /// Lists the keys whose withdrawal the followers must confirm before a host reboots. That excludes the only instance of
-    /// a service, because a balancer may refuse to drop its last backend.
+    /// Lists the announced keys whose removal every watching hook must confirm before `host` reboots.
+    /// Excludes a service's only instance, because a load balancer may refuse to drop its last backend.
     fn list_keys_to_confirm(&self, host: &str) -> Vec<String> {
         let absence = self
             .hosts

@@ -46,26 +46,26 @@ use self::timers::Timers;
 use super::state::{FleetState, Health, Redundancy, RolloutState};
 use super::{Cause, Change, FleetRequest, Refusal, Response, StepOrigin};
 
-/// The longest time between two decisions. After a longer pause the cluster was unavailable, and all timers restart.
+/// The longest expected gap between two decisions. A longer gap implies a cluster outage, and restarts all timers.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The part of the rules' state that is not replicated. Each leader begins its term with a new one.
+/// The leader's in-memory state for deciding rollouts, drains and reboots. It is not replicated, and is reset for each term.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
     timers: Timers,
     /// The time at which the timers last restarted.
     started: Duration,
     last_decision: Option<Duration>,
-    /// Whether every host has reported since then, or the time for that has passed.
+    /// Whether every expected host has reported since `started`, or the wait for those reports has timed out.
     has_fresh_reports: bool,
 }
 
 /// The result of a request or of a timer tick.
 #[derive(Debug)]
 pub(crate) struct Decision {
-    /// The response, without its `news`. It holds only once `state` is committed.
+    /// The response, with `news` left unset. It is valid only once `state` is committed.
     pub(crate) response: Response,
-    /// The records with their next revision, or none if they stay as they are.
+    /// The updated records to commit, or `None` if nothing changed.
     pub(crate) state: Option<FleetState>,
     /// The keys that must still be announced when `state` is committed, because they take over another instance's traffic.
     pub(crate) required_announcements: Vec<String>,
@@ -74,7 +74,7 @@ pub(crate) struct Decision {
 }
 
 impl Coordinator {
-    /// Decides a request or, without one, handles a timer tick. Call it at least once a second.
+    /// Decides `request`, or handles a timer tick if it is `None`. Must be called at least once a second.
     ///
     /// # Errors
     ///
@@ -274,7 +274,7 @@ fn carry_out_change(
             state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
         }
 
-        // Ignore what a leader proposes at cluster version 5, because the coordinator observes these events itself.
+        // Ignore these requests from cluster version 5, because the coordinator detects the same events itself.
         Change::Return { .. } | Change::NoteServices { .. } => {}
     }
 

@@ -9,7 +9,7 @@ use super::history::ChangeHistory;
 use super::hook_reports::HookReports;
 use crate::fleet::rollout::state::FollowerName;
 
-/// The time without a report after which a host is silent.
+/// The time without a report after which a host is considered unreachable ("silent").
 pub(crate) const SILENCE: Duration = Duration::from_secs(10);
 
 /// The fleet as the leader sees it at one moment. All keys are in the form of `to_service_keys`.
@@ -18,11 +18,11 @@ pub(crate) struct Observations<'a> {
     pub(crate) now: Duration,
     /// The time in seconds since 1970.
     pub(crate) unix_time: u64,
-    /// The last report of each host, if the host may influence decisions.
+    /// The latest report of each host that is trusted to influence decisions.
     pub(crate) hosts: &'a BTreeMap<String, ObservedHost>,
-    /// A function that lists the keys with a TTL or a lease below a directory, which is given with its final slash.
+    /// A function that lists the keys with a TTL or a lease below a directory. The directory must end with a slash.
     pub(crate) list_announcements: &'a dyn Fn(&str) -> Vec<Announcement>,
-    /// A function that returns a reporting follower of a key that cannot apply changes.
+    /// A function that finds a hook which watches the given announced key, and reports that it cannot apply changes.
     pub(crate) find_failing_follower: &'a dyn Fn(&str) -> Option<FollowerName>,
     /// A function that returns whether a host holds the reboot lock.
     pub(crate) holds_reboot_lock: &'a dyn Fn(&str) -> bool,
@@ -30,7 +30,7 @@ pub(crate) struct Observations<'a> {
     pub(crate) hook_reports: &'a HookReports,
 }
 
-/// A key with a TTL or a lease.
+/// A service announcement: a key with a TTL or a lease.
 #[derive(Clone, Debug)]
 pub(crate) struct Announcement {
     pub(crate) key: String,
@@ -43,23 +43,23 @@ pub(crate) struct Announcement {
 pub(crate) struct ObservedHost {
     /// The time since the host last confirmed this report.
     pub(crate) age: Duration,
-    /// The announcers, one for each key.
+    /// The host's service announcers, one per announced key.
     pub(crate) services: Vec<ObservedService>,
     /// The names of the hooks whose process is not running.
     pub(crate) stopped_hooks: Vec<String>,
 }
 
-/// An announcer in a report.
+/// The status of a service announcer, as its host reports it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedService {
     pub(crate) key: String,
     pub(crate) state: AnnouncerState,
-    /// The systemd unit that it is bound to.
+    /// The systemd unit that the announcer is bound to.
     pub(crate) unit: Option<String>,
-    /// The longest time between the ends of two checks. It is zero without a check, and none for an announcer of an
-    /// earlier release, which does not tell.
+    /// The maximum time between two health check results.
+    /// Zero if there is no check, and `None` if the announcer is too old to report it.
     pub(crate) check_period: Option<Duration>,
-    /// Its setting `redundant`.
+    /// The announcer's `redundant` setting, if it is set.
     pub(crate) declared_redundant: Option<bool>,
     pub(crate) is_ephemeral: bool,
 }
@@ -69,19 +69,19 @@ pub(crate) struct ObservedService {
 pub(crate) enum AnnouncerState {
     #[default]
     Announced,
-    /// It has written its key, and waits for the stop delay or for followers.
+    /// The announcer has written its key, and is waiting for watching hooks to apply it or for its stop delay to elapse.
     Settling,
-    /// It keeps its key, but its last check has failed.
+    /// The key is still announced, but the last health check failed.
     Suspect,
-    /// It cannot reach the cluster, or has not yet repeated its status to a daemon that restarted.
+    /// The announcer cannot reach the cluster, or has not yet resent its status after a daemon restart.
     Disconnected,
-    /// Its check passes, but a drain or a turn keeps it from announcing.
+    /// The health check passes, but the key is withdrawn for a drain or a rollout turn.
     Withdrawn,
-    /// Its check fails or has not passed yet, or it has ended without a deliberate stop.
+    /// The health check is failing or has not passed yet, or the announcer exited unexpectedly.
     Down,
-    /// systemd has confirmed that its stop was requested, and is not part of a restart or a shutdown.
+    /// The announcer was stopped deliberately: systemd confirms that the stop is not part of a restart or a shutdown.
     Stopped,
-    /// It has stopped because its host shuts down.
+    /// The announcer has stopped because its host is shutting down.
     ShutDown,
 }
 
@@ -96,7 +96,7 @@ impl ObservedHost {
 }
 
 impl AnnouncerState {
-    /// Returns whether the announcer takes its key to exist.
+    /// Returns whether an announcer in this state believes that its key exists.
     pub(super) fn claims_key(self) -> bool {
         matches!(self, Self::Announced | Self::Settling | Self::Suspect)
     }
@@ -105,7 +105,7 @@ impl AnnouncerState {
 /// The deadline of each announced key in a directory.
 type Listing = Rc<BTreeMap<String, u64>>;
 
-/// The observations of one decision. It reads each directory of announcements only once.
+/// The [`Observations`] for one decision, with a cache so that each directory of announcements is read only once.
 pub(super) struct Evidence<'a> {
     pub(super) observed: &'a Observations<'a>,
     /// Whether the leader has the reports that it needs for granting a turn or a reboot.

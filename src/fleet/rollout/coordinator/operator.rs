@@ -1,5 +1,5 @@
-//! The commands with which an operator ends a halt or a wait. `seen` is the revision that the operator has looked at: a
-//! command does not affect what happened later.
+//! The operator commands that end a halt or a wait.
+//! `seen` is the fleet revision that the operator last saw, and a command does not affect anything newer.
 
 use super::observations::Evidence;
 use super::queue::{Answer, Queue};
@@ -9,7 +9,7 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
-/// Ends the halt of a rollout, and lets the hosts that were set aside try again.
+/// Ends a rollout's halt, and lets the failed hosts that the rollout had skipped try again.
 pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
     let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
 
@@ -27,8 +27,8 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
     Ok(())
 }
 
-/// Lets the fleet continue without a host. It ends the host's turn in one rollout or in all, its absence and its queued
-/// reboot, and forgets its instances that are not announced.
+/// Lets the fleet continue without `host`. Revokes its turn in the rollout `only` (or in all rollouts), cancels its
+/// queued reboot, and stops waiting for the host and its missing service instances to return.
 pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, seen: u64) {
     let revision = state.next_revision();
     state.update_hooks(host, only, |participant| {
@@ -56,7 +56,8 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Keep the record of a past or pending takeover, because the host would otherwise wait for its role to return.
+            // Keep an instance that has failed over or may yet do so, because the host would otherwise wait for it to
+            // come back.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
@@ -67,7 +68,7 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
     });
 }
 
-/// Removes all records of a host. Its halts stay while their rollouts have other hosts.
+/// Removes all records of a host. A halt that it caused remains while the rollout has other hosts.
 pub(super) fn forget(state: &mut FleetState, host: &str) {
     let groups: Vec<Group> = state
         .hooks_of(host)
@@ -82,7 +83,7 @@ pub(super) fn forget(state: &mut FleetState, host: &str) {
     }
 }
 
-/// Exempts the change or the reboot that a host waits for from the rules on health. Halts and `at-once` still apply.
+/// Exempts a host's pending change or reboot from the health-based safety checks. Halts and `at-once` still apply.
 pub(super) fn override_wait(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -109,7 +110,7 @@ pub(super) fn override_wait(
             is_waiting = true;
         }
 
-        // Include a reboot that has been granted, because it may be waiting for its followers.
+        // Also override a reboot that is already granted, because it may be waiting for load balancers to drop the host.
         if let (Some(absence), None) = (&mut record.absence, only)
             && record.drains.contains_key(&Cause::Reboot)
         {

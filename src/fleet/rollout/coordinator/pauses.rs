@@ -1,4 +1,4 @@
-//! An operator's pause of a rollout. Running turns finish, and further ones may only take a change back.
+//! Pausing of rollouts by an operator. Running turns finish, and new turns are granted only to revert a change.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::history::{ChangeHistory, KeyChange};
 use crate::fleet::rollout::state::{FleetState, Participant, Pause, PausedUndo, Rollout};
 use crate::fleet::rollout::{Group, Refusal};
 
-/// Begins or ends the pause of a rollout. A halt stays as it is.
+/// Pauses or unpauses a rollout, without affecting any halt.
 pub(super) fn set_pause(
     state: &mut FleetState,
     group: &Group,
@@ -23,7 +23,7 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Lets an undo through the paused rollouts that watch its keys. Any other change ends that exemption.
+/// Exempts `change` from the pause of each affected rollout if it is an undo. Any other change revokes that exemption.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -45,10 +45,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
         let undo = change
             .undoes
             .and_then(|id| history.find_change(id))
-            // The undo of an undo applies a change again.
+            // Do not exempt the undo of an undo, because it reapplies the original change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // An undo would bring the changes that stand between it and the undone one, so exempt only hosts that have them.
+                // Exempt only hosts that already have the changes made in between, because applying the undo also
+                // applies those.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
@@ -69,7 +70,7 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Ends the exemption of each undo that would bring the change of an untracked key with it.
+/// Revokes an undo's exemption from a pause if applying it would also apply a key change that the history does not track.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {
@@ -96,7 +97,7 @@ pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn Chang
 }
 
 impl Rollout {
-    /// Returns whether a pause keeps a participant from the version that it wants.
+    /// Returns whether a pause prevents the participant from applying its requested key version.
     pub(super) fn is_paused_for(&self, participant: &Participant) -> bool {
         let (Some(pause), Some(wanted)) = (&self.pause, participant.wanted()) else {
             return false;

@@ -11,13 +11,13 @@ use super::timers::{Timer, Timers};
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
 
-/// The assumed time between two checks of an announcer that does not report it. That is the default interval and timeout.
+/// The health check period assumed for an announcer that reports none: the default interval plus the default timeout.
 pub(super) const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
 
 /// The time that the result of a check may take to appear in its host's report.
 pub(super) const REPORT_DELAY: Duration = Duration::from_millis(500);
 
-/// An instance with its host and its key.
+/// One instance of a service, with its host and its announced key.
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
     pub(super) host: &'a str,
@@ -78,7 +78,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // A check that passed before an instance appeared does not show that the two serve together.
+        // Detect a newly announced instance, because checks that passed before it appeared do not prove redundancy.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -107,7 +107,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Once the earlier peers are gone, the next instance that appears is a successor.
+            // Recompute `had_peer` once the known peers are gone, so that the next new instance counts as a failover.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -121,13 +121,14 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Records, for each announced instance that a turn or a drain takes out, whether another host is announced too.
+/// Records whether another host also announces each of this host's services. Called just before a turn or a drain.
 pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let before = state.clone();
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // It may be a former primary if its check fails already, or if the other key has only just appeared.
+                // Ignore peers if this may be a demoted primary: its check is already failing, or the peer has only
+                // just appeared.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -137,7 +138,7 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     });
 }
 
-/// Returns whether another host announces the service of a key. The key that a dead primary has left does not count.
+/// Returns whether another host announces the same service as `key`. A stale key left by a dead primary does not count.
 fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key: &str) -> bool {
     let Some(service) = ServicePattern::of(key, host) else {
         return false;
@@ -157,7 +158,7 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether another host has an instance with such a health.
+/// Returns whether another host has an instance in `members` whose health satisfies `is_wanted`.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -188,7 +189,8 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Returns whether an instance has passed a check, or renewed its key, since another one was announced beside it.
+/// Returns `Checked` if the instance has passed a check or renewed its key since a peer appeared, and otherwise
+/// `Overlapping`.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -231,7 +233,7 @@ fn has_given_way(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member
         return has_peer(member, members, Health::is_announced);
     }
 
-    // A key outlives a crash of its host or its announcer, so believe an announcer that no longer claims it.
+    // Trust an announcer that reports being down even though its key exists, because a key outlives a crash.
     let report = evidence.observed.hosts.get(member.host);
     let has_stale_key = health == Health::Suspect
         && report
@@ -240,7 +242,8 @@ fn has_given_way(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member
     has_stale_key && has_peer(member, members, Health::is_passing)
 }
 
-/// Returns whether a turn or a drain took an instance out while its peer was announced. That peer is then no successor.
+/// Returns whether the instance is expected back, because a turn or drain took it down while a peer was already announced.
+/// That peer's presence is then not a failover.
 fn owes_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

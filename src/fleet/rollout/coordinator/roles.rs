@@ -1,7 +1,7 @@
-//! Tells the promotion of a replica from the loss of a service.
+//! Distinguishes the promotion of a replica from the loss of a service.
 //!
 //! A role is a service that only one host has at a time, such as a database's primary. A host that takes a role over may
-//! give up another service for it. That cannot be a service which some host has run beside the role.
+//! stop another service as a result, unless some host has been seen to run that service alongside the role.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use super::timers::{Timer, Timers};
 use crate::fleet::rollout::is_same_service;
 use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance, Watch};
 
-/// The largest number of companions that the record of one instance keeps.
+/// The maximum size of [`ServiceInstance::companions`], the services seen running alongside an instance.
 const COMPANIONS_MAX: usize = 16;
 
-/// A role, as seen from a host that has it or may take it over.
+/// A service that only one host provides at a time, such as a database primary, as seen from a current or potential holder.
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
-    /// The key under which that host announces the role.
+    /// The key under which `host` announces the role.
     pub(super) key: &'a str,
 }
 
-/// Updates the records of which services a role replaces.
+/// Updates the records that distinguish a service stopped by a promotion (replica to primary) from a failed service.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     note_companions(state, evidence, timers);
     observe_regained_services(state, evidence, timers);
 }
 
-/// Records the services that have passed a check beside a role on the same host.
+/// Records which services stay healthy on a host while it holds a single-host role, such as database primary.
 fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -59,7 +59,7 @@ fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut
     }
 }
 
-/// Resumes the observation of each service that a host had given up for a role and runs again, as after a demotion.
+/// Resumes monitoring each service that a host stopped when it was promoted, and now runs again after a demotion.
 fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -78,7 +78,8 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // Drop the role that the host has handed over, so that it counts as new in a further promotion.
+                        // Stop monitoring the role that the host has handed over, so that a later promotion is
+                        // detected again.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }
@@ -88,7 +89,7 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
     }
 }
 
-/// Returns the time until a host has reported a further check. A promoted replica may keep its former key for that long.
+/// Returns the time needed for a host to report fresh health checks. A promoted replica may keep its old key for that long.
 fn proof_time(report: Option<&ObservedHost>) -> Duration {
     let report_age = report.map_or(Duration::ZERO, |report| report.age);
     longest_check_period(report) + REPORT_DELAY + report_age
@@ -104,7 +105,7 @@ pub(super) fn longest_check_period(report: Option<&ObservedHost>) -> Duration {
 }
 
 impl Role<'_> {
-    /// Returns whether a host has handed the role over.
+    /// Returns whether the role has failed over from a previous holder.
     pub(super) fn has_predecessor(&self) -> bool {
         self.instances()
             .any(|instance| instance.health == Health::TakenOver)
@@ -118,7 +119,7 @@ impl Role<'_> {
         self.instances().next().is_some() && self.instances().all(is_former_holder)
     }
 
-    /// Returns whether the host may have to give up the instance `lost` to take the role.
+    /// Returns whether taking this role may explain why instance `lost` stopped: no host has been seen to run both services.
     pub(super) fn may_replace(&self, lost: &str) -> bool {
         !self
             .instances()

@@ -1,6 +1,7 @@
-//! The nine rules of `docs/rollouts.md`, by name. The simulation switches each one off, to show that its checks notice.
+//! The nine rules of `docs/rollouts.md`. The simulation disables each rule in turn, to prove that its checks detect
+//! the violation.
 
-/// A rule of rollouts. The code that enforces one asks [`Rule::applies`], so a search for its name finds that code.
+/// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// Rule 1: the last healthy instance of a redundant service stays up.
@@ -13,7 +14,7 @@ pub(crate) enum Rule {
     ObserveUpdated,
     /// Rule 5: a service that starts in a turn and then dies fails the turn.
     DeathFailsTurn,
-    /// Rule 6: followers confirm withdrawals and returns.
+    /// Rule 6: hooks that watch a service, such as a load balancer's, must confirm each instance's withdrawal and return.
     FollowersConfirm,
     /// Rule 7: a named service is withdrawn before the command, and announced again after `verify`.
     WithdrawFirst,

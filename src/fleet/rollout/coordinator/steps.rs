@@ -1,9 +1,9 @@
-//! The steps of a hook: its registration, its requests for a turn, and its reports.
+//! Handling of a hook's rollout messages ("steps"): registration, requests for a turn, and reports of success or failure.
 
 use super::failures::{FailureReport, record_failure};
 use super::observations::Evidence;
 use super::queue::{Answer, admit};
-use super::redundancy::{note_peers};
+use super::redundancy::note_peers;
 use super::rules::Rule;
 use crate::fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
@@ -16,18 +16,18 @@ use crate::fleet::rollout::{
     Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, Verdict, View,
 };
 
-/// A step with its sender.
+/// A hook's rollout request, with the identity of its sender.
 pub(super) struct Step<'a> {
     pub(super) group: &'a Group,
     pub(super) host: &'a str,
-    /// The run of the host's daemon that sent it.
+    /// The ID of the daemon process that sent the request.
     pub(super) daemon: Option<u64>,
     pub(super) request: &'a Request,
-    /// The proof of the sender's name. It is none if a member acts for the host.
+    /// The sender's authentication level, or `None` if a member is acting on the host's behalf.
     pub(super) trust: Option<StepTrust>,
 }
 
-/// Carries out a step.
+/// Validates and records a hook's rollout request, and grants a turn if one is requested and allowed.
 pub(super) fn take_step(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -89,7 +89,7 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // End the halt of a host that has never passed, because only its own success could have lifted it.
+    // End a halt caused by this host's first run, because the host can no longer lift it by succeeding.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -167,7 +167,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
                 view: view.clone(),
                 ..Participant::default()
             };
-            // Count a change that is under way, although a restore or `host forget` has lost its turn.
+            // Assume a turn for a change that is already under way, because a restore or `host forget` has lost the
+            // record of it.
             if is_changing && !is_drained {
                 participant.begin(view, Some(Turn::assumed(revision)));
             }
@@ -186,7 +187,7 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
     }
 }
 
-/// Records what a step says. A request for a turn only enters the queue.
+/// Records a reported success or failure, or queues a request for a turn without granting it.
 fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, facts: &HookFacts) {
     let &Step { group, host, .. } = step;
     match &step.request.step {
@@ -260,7 +261,7 @@ fn enqueue(
     }
     participant.request = Some(request);
 
-    // A resumed host cannot catch up during a halt or a pause, or while it is set aside, so keep no other host waiting.
+    // Drop the priority of a host returning from a drain if it cannot catch up now, so that other hosts do not wait for it.
     let is_halted = condition != Condition::Unfinished
         && rollout
             .find_prohibition(step.host, &participant, availability)
@@ -282,7 +283,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         return;
     };
 
-    // Judge an interrupted change, and a retry of the same values, by the health from before its first attempt.
+    // Keep the existing turn for an interrupted or retried change, so that blame uses the health before the first attempt.
     let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
         || participant.has_failed_with(view);
     let is_edit = participant.is_edit(view);
@@ -314,7 +315,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
     participant.begin(view, turn);
     participant.began_at = evidence.observed.unix_time;
-    // Make every grant a change, so that it outdates all earlier requests of the host.
+    // Bump the revision on every grant, so that all of the host's earlier requests become outdated.
     participant.revision = state.next_revision();
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
@@ -332,7 +333,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns the availability of a host before its turn. Without an announcer, only its earlier failure shows that it is down.
+/// Returns whether the host's services are up before its turn. A host without announcers counts as down only if an
+/// earlier failure, not blamed on the change, left it broken.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -344,7 +346,8 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // Keep the doubt about a service that may be in a crash loop, because the turn ends its observation.
+    // Rate a recently lost service as degraded even if it is up, because it may be crash-looping and the turn ends
+    // its monitoring.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -373,14 +376,14 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // An edit that has arrived during the turn is still untried.
+        // Keep the old digest if the hook file was edited during the turn, because that edit is still untried.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }
     } else if availability == Availability::Down
         && matches!(before.state, ParticipantState::Changing { .. })
     {
-        // The host has not used its turn, whose grant has ended the observation of its lost service.
+        // Resume monitoring the failed services, because the grant stopped the monitoring and the host did not use its turn.
         participant.watch = Some(Watch::Returning);
     } else if let Some(Watch::Down {
         key,
@@ -401,7 +404,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     rollout.participants.insert(host.to_owned(), participant);
     rollout.reconsider_halt(host, &before, view);
 
-    // Only a host whose services are all up shows that the change works.
+    // Leave the canary stage only if all of this host's services are up, because only that shows that the change works.
     if has_changed && availability == Availability::Up {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {

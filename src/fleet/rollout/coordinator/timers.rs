@@ -5,34 +5,34 @@ use std::time::Duration;
 
 use crate::fleet::rollout::Group;
 
-/// A condition whose duration matters. The strings are the name of a host, and then the key of an instance.
+/// A condition whose duration the coordinator measures. String fields hold a host name, followed by any instance keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// The records come from cluster version 5.
+    /// The records are being migrated from cluster version 5.
     Migrating,
-    /// A host is silent.
+    /// A host has stopped reporting.
     Silent(String),
     /// No member has a report of an instance's host.
     Unreported(String, String),
     /// An instance is stopped deliberately.
     Stopped(String, String),
-    /// An instance is announced beside another one.
+    /// An instance is announced at the same time as another instance of its service.
     Overlapping(String, String),
-    /// A host announces a role, and beside it the instance with the second key.
+    /// A host announces both a single-host role (first key) and another service (second key).
     Companion(String, String, String),
-    /// An updated host has lost a service while a role that it may be taking over is vacant.
+    /// An updated host has lost a service, possibly because it is being promoted to a vacant role such as primary.
     Promotion(Group, String),
-    /// An instance that an updated host had given up for a role is announced again.
+    /// A service that an updated host stopped when it was promoted is announced again.
     Regained(String, String),
     /// An updated host has lost a service, or its service has not returned.
     Lost(Group, String),
     /// The service that an updated host had lost is healthy again.
     Recovered(Group, String),
-    /// An updated host announces a service that it has taken over, beside all those that it had before.
+    /// An updated host has taken over a service from another host, and still runs all its previous services.
     NewRole(Group, String),
     /// The health of an updated host is not known.
     Uncertain(Group, String),
-    /// A host is set aside while its services are down.
+    /// The rollout has continued without a failed host, whose services are still down.
     SetAside(Group, String),
     /// No host of a rollout is changing or waiting.
     Quiet(Group),
@@ -40,7 +40,7 @@ pub(super) enum Timer {
     Returning(String),
     /// No hook is pending for the change with this ID.
     Finished(u64),
-    /// No hook that is pending for the change with this ID will take a further step.
+    /// All hooks that are still pending for the change with this ID have stalled.
     Stalled(u64),
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Timers {
 #[derive(Debug)]
 struct RunningTimer {
     started: Duration,
-    /// The deadline that a key had at the start.
+    /// The announced key's expiry deadline when the timer started, used to detect a renewal.
     deadline: Option<u64>,
     was_read: bool,
 }
@@ -70,7 +70,7 @@ impl Timers {
         now.saturating_sub(self.read(timer).started)
     }
 
-    /// Returns whether a key with this deadline was renewed while a condition has held.
+    /// Returns whether a key was renewed while `timer` was running, by comparing `deadline` with the first deadline seen.
     pub(super) fn was_renewed(&mut self, timer: Timer, deadline: u64) -> bool {
         *self.read(timer).deadline.get_or_insert(deadline) != deadline
     }

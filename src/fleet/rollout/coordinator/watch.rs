@@ -1,4 +1,4 @@
-//! The observation of hosts after their turns: a lost service pauses the rollout, and then halts it.
+//! Monitoring of hosts after their turns. A service that goes down first blocks the rollout, and halts it if it stays down.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use crate::fleet::rollout::{Cause, Group};
 /// one in a crash loop halts it too.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
-/// The longest time for which a vacant role postpones that limit, because the host may be taking the role over.
+/// The maximum time by which a possible promotion to a vacant role (such as primary) postpones `LOSS_LIMIT`.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 
-/// The longest delay of a rollout by an updated host whose health is not known.
+/// The maximum time that a rollout waits for an updated host whose health is unknown.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The time after which a host that was set aside while it is down tries again.
+/// The retry interval for a host that is down after a failure that was not blamed on the change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// One host in one rollout.
+/// The context for monitoring one host's services in one rollout.
 struct Watched<'a> {
     state: &'a FleetState,
     group: &'a Group,
     host: &'a str,
     participant: &'a Participant,
     report: Option<&'a ObservedHost>,
-    /// The key of an instance that this decision finds replaced by a new role.
+    /// The key of a service that the host has just been found to have stopped because of a promotion.
     former_role: Option<String>,
 }
 
-/// Advances the observation of every updated host, and lets hosts that were set aside try again.
+/// Updates the monitoring state of every updated host, and lets skipped failed hosts retry when that is due.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -76,7 +76,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Returns the key and the health of an observed instance that has failed or may have, which pauses the rollout.
+/// Returns the key and health of a monitored instance that is down or may be down. Such an instance blocks the rollout.
 pub(super) fn find_doubt<'a>(
     state: &FleetState,
     host: &str,
@@ -151,7 +151,7 @@ impl Watched<'_> {
             return None;
         }
 
-        // Once the other services have passed a check beside a new role, that role no longer explains their loss.
+        // Monitor a new role like any other service after one check period, because it can no longer explain another's loss.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -209,7 +209,8 @@ impl Watched<'_> {
         })
     }
 
-    /// Returns the key of a role that has replaced a lost instance. While such a role is vacant, the loss does not age.
+    /// Returns the key of the role whose takeover explains why instance `lost` stopped, as when a replica becomes primary.
+    /// Resets the loss timer while such a role is still vacant.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -221,7 +222,7 @@ impl Watched<'_> {
             return None;
         }
 
-        // A role that its former holder kept until long after the loss does not explain that loss.
+        // Rule out a promotion if the role became available only long after the service was lost.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -250,7 +251,7 @@ impl Watched<'_> {
         Some(Watch::Returning)
     }
 
-    /// Returns whether a host that was set aside should try the same change again without an operator.
+    /// Returns whether a host whose failure was not blamed on the change should now retry automatically.
     fn is_retry_due(&self, timers: &mut Timers) -> bool {
         let Some(cause) = self.participant.set_aside() else {
             return false;
@@ -281,12 +282,12 @@ impl Watched<'_> {
         keys
     }
 
-    /// Returns whether the host has an announcer for a vacant role that may replace a lost instance.
+    /// Returns whether the host could be promoted to a vacant role, which would explain why instance `lost` stopped.
     fn has_vacant_role(&self, observed: &[String], lost: &str) -> bool {
         let announcers = self.report.into_iter().flat_map(|report| &report.services);
         announcers
             .filter(|announcer| !observed.contains(&announcer.key))
-            // A failed instance of the host itself is no role that it could take over.
+            // Skip the host's own known instances, because a host cannot take over from itself.
             .filter(|announcer| {
                 !self
                     .health(&announcer.key)

@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
 
-/// A change in the history whose keys some hook watches.
+/// The progress and outcome of a key change that at least one hook watches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ChangeRecord {
-    /// The index of its keyspace before the change. Every consistent version with a higher index contains the change.
+    /// The keyspace's index just before the change. Every consistent snapshot at a higher index contains the change.
     pub(crate) since: u64,
-    /// Whether it is an ordinary write, as opposed to an apply or an undo.
+    /// Whether the change is an ordinary write, as opposed to an apply or an undo.
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
-    /// Whether the cluster was restored while it was in progress, so that a failure may be due to a lost change.
+    /// Whether the cluster was restored from a backup during the change, so that a failure may be due to lost writes.
     pub(crate) was_restored: bool,
-    /// The ID of the change that it undoes.
+    /// The ID of the earlier change that this change undoes.
     pub(crate) undoes: Option<u64>,
-    /// The ID of the change that has undone it.
+    /// The ID of the later change that undid this change.
     pub(crate) undone_by: Option<u64>,
     pub(crate) covered: Vec<CoveredHooks>,
     /// Whether `covered` may be incomplete, because the leader lacked some reports.
@@ -30,17 +30,17 @@ pub(crate) struct ChangeRecord {
     pub(crate) exceptions: Vec<HookResult>,
 }
 
-/// The hooks of one name and first key that the outcome of a change covers.
+/// The hosts on which one hook must apply a change for the change to succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CoveredHooks {
     pub(crate) group: Group,
     pub(crate) hosts: BTreeSet<String>,
-    /// For each host that was failing before the change, the index of the version that it failed with.
+    /// For each host that was already failing before the change, the index of the keys that it failed to apply.
     pub(crate) earlier_failures: BTreeMap<String, u64>,
     pub(crate) trial: Trial,
 }
 
-/// The first attempt of some hooks with the values of a change, before a later change replaced them.
+/// The state of a hook's first attempt to apply a change's values. It matters if a later change overwrites them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Trial {
@@ -50,13 +50,13 @@ pub(crate) enum Trial {
     Abandoned,
 }
 
-/// The later change that has replaced a value of a change in progress.
+/// A later change that overwrote a value of a change that was still in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) id: u64,
     /// The last index at which the keys had all values of the replaced change.
     pub(crate) since: u64,
-    /// Whether a value is back at what it was before the replaced change.
+    /// Whether the later change restored a key to the value that it had before the replaced change.
     pub(crate) is_reversal: bool,
 }
 
@@ -65,7 +65,7 @@ impl ChangeRecord {
         self.outcome == ChangeOutcome::InProgress
     }
 
-    /// Returns whether the version of the keys at an index has all values of this change.
+    /// Returns whether the keys at `index` include this change, with none of its values overwritten yet.
     pub(crate) fn has_values_at(&self, index: u64) -> bool {
         index > self.since && self.replacement.is_none_or(|later| index <= later.since)
     }
@@ -74,14 +74,14 @@ impl ChangeRecord {
         self.covered.iter().any(|hooks| hooks.group == *group)
     }
 
-    /// Lists the hooks that its outcome covers, each as its group and its host.
+    /// Lists the hooks that must apply this change, as (group, host) pairs.
     pub(crate) fn list_hooks(&self) -> impl Iterator<Item = (&Group, &String)> {
         self.covered
             .iter()
             .flat_map(|hooks| hooks.hosts.iter().map(|host| (&hooks.group, host)))
     }
 
-    /// Adds a host's hook to those that the outcome covers.
+    /// Adds the hook `group` on `host` to the hooks that must apply this change.
     pub(crate) fn cover(&mut self, group: &Group, host: &str) {
         match self
             .covered

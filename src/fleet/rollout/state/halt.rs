@@ -1,4 +1,4 @@
-//! A halt, and the versions of the keys that it forbids.
+//! The record of a failure that halted a rollout, and the key versions that it blocks.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,11 +9,11 @@ use crate::fleet::rollout::View;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Halt {
-    /// The revision at which it began.
+    /// The fleet revision at which the halt began.
     pub(crate) revision: u64,
     pub(crate) cause: HaltKind,
     pub(crate) host: String,
-    /// The hook of that host when it failed.
+    /// The settings of the failed host's hook at the time of the failure.
     pub(crate) hook: HookSettings,
     /// The version of the keys that failed.
     pub(crate) view: View,
@@ -22,13 +22,14 @@ pub(crate) struct Halt {
     pub(crate) time: u64,
     /// The step of the turn that failed, such as `verify`.
     pub(crate) step: String,
-    /// The output that cluster version 5 stored. Later halts have none, because output may contain secrets.
+    /// The failed command's output, stored only by cluster version 5. Newer halts omit it, because it may contain secrets.
     pub(crate) output: String,
-    /// The lowest later index at which a host has seen other values.
+    /// The first index after the failure at which a host saw different values, which are presumed to fix it.
     pub(crate) fixed_at: Option<u64>,
     /// The digests of other hosts' untried hook files, which may have the same mistake as the failed one.
     pub(crate) suspect_files: Vec<String>,
-    /// Whether the values have passed with another hook file. It then halts only hosts with the failed file or a suspect one.
+    /// Whether the hook file is to blame rather than the values, which have succeeded with a different file.
+    /// Such a halt blocks only hosts whose hook file is the failed file or is in `suspect_files`.
     pub(crate) is_of_file: bool,
 }
 
@@ -41,9 +42,9 @@ pub(crate) enum HaltKind {
     FailedTurn,
     /// A turn failed before any file was replaced, so its host may try again.
     Rejection,
-    /// A host lost a service after it had passed.
+    /// A service went down on a host after the host had successfully applied the change.
     LostService,
-    /// Two hosts failed with values that the fleet has run before. Hosts that are down still get those values.
+    /// Two hosts failed to return to known-good values. Hosts whose services are down may still apply those values.
     FailedRecovery,
 }
 
@@ -59,14 +60,15 @@ impl Halt {
         view.has_values_of(&self.view) && predates_fix
     }
 
-    /// Returns whether the failed host may try the same values again, because it replaced nothing or now renders other files.
+    /// Returns whether `host` caused this halt and may retry the same values, because its failure replaced no file or
+    /// the values now render differently.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;
         is_own_failure && (self.cause == HaltKind::Rejection || renders_other_files)
     }
 
-    /// Returns whether a hook has the file that failed, or a suspect one.
+    /// Returns whether `hook` uses the hook file that failed, or a file suspected of the same mistake.
     pub(crate) fn covers_file(&self, hook: &HookSettings) -> bool {
         let is_suspect = hook
             .file
@@ -75,7 +77,7 @@ impl Halt {
         self.hook.file == hook.file || is_suspect
     }
 
-    /// Records the fix if a host has seen other values at a later index.
+    /// Updates `fixed_at` if `view` is newer than the failed version and has different values.
     pub(crate) fn note_version(&mut self, view: &View) {
         if view.index > self.view.index && !view.has_values_of(&self.view) {
             self.fixed_at = Some(self.fixed_at.map_or(view.index, |fix| fix.min(view.index)));

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fleet::rollout::Cause;
 
-/// The records of one host that belong to no rollout.
+/// The replicated state of a host that is independent of any rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HostRecord {
@@ -14,30 +14,30 @@ pub(crate) struct HostRecord {
     pub(crate) drains: BTreeMap<Cause, String>,
     pub(crate) absence: Option<Absence>,
     pub(crate) reboot: Option<QueuedReboot>,
-    /// The instances by their keys, which have no leading slash and may be of either keyspace.
+    /// The host's service instances, by announced v2 or v3 key without the leading slash.
     pub(crate) instances: BTreeMap<String, ServiceInstance>,
     /// Whether the host has stopped reporting.
     pub(crate) is_silent: bool,
 }
 
-/// The time from the start of a host's drain until its services are back.
+/// A period in which a host is out of service, from the start of a drain until its services are back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Absence {
     /// The revision at which a drain last began or ended.
     pub(crate) revision: u64,
-    /// The cause of that drain.
+    /// The cause of the drain that last began or ended.
     pub(crate) cause: Cause,
-    /// Whether an operator lets the other hosts continue without this one.
+    /// Whether an operator has released this host, so that other hosts no longer wait for its return.
     pub(crate) is_released: bool,
-    /// Whether root has allowed the reboot, whatever it takes down.
+    /// Whether root has allowed the reboot even if it causes an outage.
     #[serde(default)]
     pub(crate) is_overridden: bool,
 }
 
-/// A place in the queue that turns and reboots share.
+/// A position in the shared queue of rollout turns and reboots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ticket {
-    /// The revision of the first request.
+    /// The fleet revision at which the host joined the queue. Lower numbers go first.
     pub(crate) number: u64,
     /// The number of later requests that were granted first.
     pub(crate) overtaken: u8,
@@ -48,7 +48,7 @@ pub(crate) struct Ticket {
 pub(crate) struct QueuedReboot {
     pub(crate) ticket: Ticket,
     pub(crate) is_trusted: bool,
-    /// Whether root has allowed it, whatever it takes down.
+    /// Whether root has allowed the reboot even if it causes an outage.
     #[serde(default)]
     pub(crate) is_overridden: bool,
 }
@@ -58,29 +58,30 @@ pub(crate) struct QueuedReboot {
 #[serde(default)]
 pub(crate) struct ServiceInstance {
     pub(crate) health: Health,
-    /// The time of the first sign of its present failure, in seconds since 1970.
+    /// The Unix time, in seconds, at which the instance's current failure was first observed.
     pub(crate) failing_since: Option<u64>,
     pub(crate) redundancy: Redundancy,
-    /// Whether another instance was announced when the last turn, drain or reboot took this one out. The other instance
-    /// is then no successor.
+    /// Whether another host also announced the service when a turn, drain or reboot last took this instance down.
+    /// If so, that host's announcement is not evidence of a failover.
     pub(crate) had_peer: bool,
-    /// The keys of the host's other instances that have passed a check while this one was alone in its service.
+    /// The keys of the host's other services that stayed healthy while this was the only instance of its service.
+    /// Taking over this service, as in a promotion to primary, therefore cannot explain their loss.
     pub(crate) companions: BTreeSet<String>,
-    /// A follower that watches the key, and cannot apply changes.
+    /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
-    /// The systemd unit that its announcer is bound to.
+    /// The systemd unit that the instance's announcer is bound to.
     pub(crate) unit: Option<String>,
-    /// The announcer's own statement on whether the service is redundant.
+    /// The announcer's `redundant` setting, which overrides the automatic detection of redundancy.
     pub(crate) declared_redundant: Option<bool>,
     pub(crate) has_check: bool,
     pub(crate) is_ephemeral: bool,
-    /// Whether its announcer appears in the host's reports. Otherwise only the key shows its health.
+    /// Whether the instance's announcer appears in the host's reports. If not, health is inferred from the key alone.
     pub(crate) is_reported: bool,
-    /// Whether only an unproven step has named it. It then counts only in the rollouts of its host.
+    /// Whether the instance is known only from an unauthenticated source. If so, it affects only its host's own rollouts.
     pub(crate) is_unproven: bool,
 }
 
-/// A state hook that watches announcements, such as that of a load balancer.
+/// The identity of a hook that watches service announcements, such as a load balancer's hook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FollowerName {
     pub(crate) host: String,
@@ -91,42 +92,42 @@ pub(crate) struct FollowerName {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Health {
-    /// It is announced, and can take the traffic of another instance.
+    /// The instance is announced, and can take over traffic from other instances.
     #[default]
     Healthy,
-    /// It is announced, but its followers may not have applied that yet.
+    /// The instance is announced, but consumers such as load balancers may not have picked it up yet.
     Settling,
-    /// Its key exists, but its last check has failed or its announcer does not confirm the key.
+    /// The instance's key exists, but its last health check failed or its announcer does not claim the key.
     Suspect,
-    /// Its key is missing because its announcer cannot reach the cluster.
+    /// The instance's key is missing because its announcer cannot reach the cluster.
     Disconnected,
-    /// Its host has stopped reporting.
+    /// The instance's host has stopped reporting.
     Silent,
-    /// A drain or a turn keeps it from being announced.
+    /// The announcement is deliberately withdrawn for a drain or a rollout turn.
     Withdrawn,
-    /// Its check fails, or its announcer has ended without a deliberate stop.
+    /// The health check is failing, or the announcer exited unexpectedly.
     Failed,
-    /// It was stopped deliberately, and will be forgotten unless it starts again soon.
+    /// The instance was stopped deliberately, and will be forgotten unless it restarts soon.
     Stopped,
-    /// Another host has taken over its service, which is not redundant.
+    /// The service runs on only one host at a time, and has failed over to another host.
     TakenOver,
-    /// An operator has released its host. It is forgotten once its key has expired.
+    /// An operator has told the fleet to continue without the host. The instance is forgotten once its key expires.
     Released,
 }
 
-/// The evidence that an instance serves at the same time as others.
+/// The strength of the evidence that a service runs on several hosts at once, rather than failing over between them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Redundancy {
     #[default]
     Alone,
-    /// Its host has been silent since before the cluster version was raised, so that there is no evidence.
+    /// Redundancy is assumed without evidence, because the host has not reported since the upgrade to cluster version 6.
     Assumed,
     /// Another instance is announced too. One of the two may be a former primary that has not noticed its demotion.
     Overlapping,
-    /// It has passed a check, or renewed its key, during the present overlap.
+    /// The instance has passed a health check, or renewed its key, while another instance was also announced.
     Checked,
-    /// Two instances have each passed a check during an overlap, or an announcer has declared the service redundant.
+    /// Two instances have passed health checks while both were announced, or an announcer declares the service redundant.
     Redundant,
 }
 
@@ -145,12 +146,12 @@ impl Health {
         !matches!(self, Self::TakenOver | Self::Released)
     }
 
-    /// Returns whether its key exists, and nothing suggests a failure.
+    /// Returns whether the instance is announced and shows no sign of failure.
     pub(crate) fn is_passing(self) -> bool {
         matches!(self, Self::Healthy | Self::Settling)
     }
 
-    /// Returns whether its key exists, and its host is not silent.
+    /// Returns whether the instance's key exists and its host is still reporting.
     pub(crate) fn is_announced(self) -> bool {
         self.is_passing() || self == Self::Suspect
     }

@@ -31,16 +31,16 @@ use crate::api::Api;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FleetState {
-    /// The number of updates, plus one. It is the one revision of all records.
+    /// The revision shared by all fleet records. It starts at 1 and increases with each update.
     #[serde(skip)]
     pub(crate) revision: u64,
-    /// The revision at which a participant was last removed. It outdates older steps of hosts without a record.
+    /// The revision at which a host last left a rollout. Older requests from unregistered hosts are rejected as outdated.
     pub(crate) removed: u64,
     /// The revision at which a drain last changed.
     pub(crate) drained: u64,
-    /// Whether the records come from cluster version 5, and the coordinator is still learning their instances.
+    /// Whether the records were just migrated from cluster version 5, and service instances are still being discovered.
     pub(crate) is_migrating: bool,
-    /// The ID of the last change of keys that the coordinator has taken note of.
+    /// The history ID of the last key change that the coordinator has processed.
     pub(crate) last_change: u64,
     /// The recent changes of keys, by their IDs in the history.
     #[serde(skip)]
@@ -112,7 +112,7 @@ impl FleetState {
         self.rollouts.get_mut(group)?.participants.get_mut(host)
     }
 
-    /// Returns a host's part in each rollout that it is registered in.
+    /// Returns the host's participant record in each rollout that it is registered in.
     pub(crate) fn hooks_of<'a>(
         &'a self,
         host: &'a str,
@@ -122,7 +122,7 @@ impl FleetState {
             .filter_map(move |(group, rollout)| Some((group, rollout.participants.get(host)?)))
     }
 
-    /// Changes a host's part in one rollout or, without a group, in all of them.
+    /// Applies `update` to the host's participant record in the rollout `only`, or in all rollouts if `only` is `None`.
     pub(crate) fn update_hooks(
         &mut self,
         host: &str,
@@ -142,7 +142,7 @@ impl FleetState {
         }
     }
 
-    /// Changes the record of a host. The record exists only while it has any content.
+    /// Applies `update` to the host's record, creating the record if needed and removing it if it ends up empty.
     pub(crate) fn update_host(&mut self, host: &str, update: impl FnOnce(&mut HostRecord)) {
         let record = self.hosts.entry(host.to_owned()).or_default();
         update(record);
@@ -166,7 +166,7 @@ impl FleetState {
         self.hosts.get(host)?.instances.get(key)
     }
 
-    /// Returns the remembered instances that a hook's command may take down.
+    /// Returns the host's service instances that the hook's command may disrupt, except released or taken-over instances.
     pub(crate) fn affected_instances<'a>(
         &'a self,
         host: &str,
@@ -177,7 +177,7 @@ impl FleetState {
         })
     }
 
-    /// Returns how many of the instances that a hook affects have failed.
+    /// Returns whether none, some or all of the service instances that `hook` affects on `host` have failed.
     pub(crate) fn availability(&self, host: &str, hook: &HookSettings) -> Availability {
         let mut failures = self
             .affected_instances(host, hook)
@@ -192,7 +192,8 @@ impl FleetState {
         }
     }
 
-    /// Prepares for the hosts of a lost history, after a restore has skipped to this index and revision.
+    /// Adjusts the records after a restore from backup, since hosts may have applied changes that the backup lacks.
+    /// The arguments are the index and revision at which the restored keyspaces resume.
     pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         for (group, mut rollout) in self.rollouts.clone() {
             let index = match group.api {

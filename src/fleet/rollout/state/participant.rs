@@ -21,76 +21,78 @@ use serde::{Deserialize, Serialize};
 use super::host::{ServiceInstance, Ticket};
 use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
 
-/// The number of retries that count as progress. A host that is set aside may keep retrying for ever.
+/// The number of retries after which others stop waiting for a failing host, which may itself retry forever.
 const RETRIES_MAX: u8 = 2;
 
 /// The record of one host's hook in a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Participant {
-    /// The revision of its last step or operator command. It outdates the requests that were made before.
+    /// The fleet revision of the last host request or operator command that changed this record.
+    /// Requests based on an earlier revision are rejected as outdated.
     pub(crate) revision: u64,
     pub(crate) hook: HookSettings,
     pub(crate) state: ParticipantState,
     /// The version of the keys that `state` refers to.
     pub(crate) view: View,
-    /// Its pending request for a turn. A host that has failed asks for other keys while it stays in its failed state.
+    /// The host's pending request for a turn. It is separate from `state`, because a failed host stays failed while it waits.
     pub(crate) request: Option<TurnRequest>,
     pub(crate) priority: Priority,
-    /// The last version of the keys that passed on this host.
+    /// The last version of the keys that this host applied successfully.
     pub(crate) passed: Option<View>,
-    /// The digest of the hook file at that time.
+    /// The digest of the hook file when this host last applied keys successfully.
     pub(crate) passed_file: Option<String>,
     /// The digest of the hook file when the whole rollout last succeeded.
     pub(crate) succeeded_file: Option<String>,
-    /// The index of the last version that it reported as applied.
+    /// The index of the last key version that the host reported as applied.
     pub(crate) applied_index: Option<u64>,
-    /// The time at which it last began a change, in seconds since 1970.
+    /// The Unix time, in seconds, at which the host began its latest change.
     pub(crate) began_at: u64,
-    /// The index of the version with which it began that change.
+    /// The index of the keys that the host began to apply in its latest change.
     pub(crate) began_index: u64,
-    /// The time at which it began the last change that passed before that one.
+    /// The Unix start time of the last successful change before the host's latest change.
     pub(crate) earlier_began_at: u64,
-    /// Whether a failure has replaced the files of `passed`. A rollback may have gone further back than those.
+    /// Whether a failed change overwrote the files rendered from `passed`. A rollback may have restored even older files.
     pub(crate) has_lost_passed_files: bool,
-    /// The index of the oldest version that such a rollback may have returned to.
+    /// The index of the oldest key version that a rollback of the host's latest change may restore.
     pub(crate) rollback_index: u64,
-    /// The number of times that it has begun the values of `view` again after failing with them.
+    /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
-    /// The observation of its services since its last turn.
+    /// The state of monitoring the host's services for failures after its last turn.
     pub(crate) watch: Option<Watch>,
-    /// The keys of the instances that have gone down during its unfinished change. Its command probably restarts them.
+    /// The keys of the service instances that went down during the unfinished change, probably restarted by the
+    /// hook's command.
     pub(crate) disrupted: BTreeSet<String>,
-    /// The keys of the instances that the host has given up for a role since it last passed a turn, as a promoted replica does.
+    /// The keys of the services that the host gave up in a promotion (replica to primary) since its last successful turn.
     pub(crate) former_roles: BTreeSet<String>,
-    /// The last probe that the hook has confirmed.
+    /// The revision of the last confirmation request ([`super::Rollout::probe`]) that the hook has answered.
     pub(crate) confirmed: u64,
-    /// The version of the keys that root has allowed it to apply, whatever that takes down.
+    /// The version of the keys that root has allowed this host to apply even if that causes an outage.
     pub(crate) overridden: Option<View>,
-    /// Whether its host reports that the hook's process is not running.
+    /// Whether the host reports that the hook's process is not running.
     pub(crate) is_stopped: bool,
 }
 
-/// The description of a hook, from its last step.
+/// A hook's settings, as sent in its host's latest rollout request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HookSettings {
     pub(crate) at_once: u32,
     pub(crate) recursive: bool,
     pub(crate) trust: StepTrust,
-    /// The digest of the hook file. An agent of 0.2.0 sends none.
+    /// The digest of the hook file, or `None` if the agent is release 0.2.0.
     pub(crate) file: Option<String>,
-    /// The hook's keys other than the one that names the rollout.
+    /// The hook's watched keys, except for its first key, which identifies the rollout.
     pub(crate) keys: Vec<String>,
-    /// The labels of the keys that hold the hook's templates.
+    /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: Vec<String>,
-    /// The hook's `services`. Without them, it affects every service of its host.
+    /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     pub(crate) services: Option<Vec<String>>,
-    /// Whether the hook has never passed on this host.
+    /// Whether the hook has never succeeded on this host.
     pub(crate) is_new: bool,
 }
 
-/// The state of a host in a rollout. A change has no turn if the host had no live service, or was drained or released.
+/// The state of a host in a rollout. A `turn` field is `None` if the host had no live service, or was drained or released.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum ParticipantState {
@@ -108,7 +110,7 @@ pub(crate) enum ParticipantState {
         turn: Option<Turn>,
         failure: Failure,
     },
-    /// The change has failed, and the host has no rollback or that has failed too.
+    /// The change failed, and rollback is unavailable or has failed too.
     Broken {
         turn: Option<Turn>,
         failure: Failure,
@@ -131,15 +133,15 @@ pub(crate) enum ParticipantState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Turn {
-    /// The revision at which it was granted.
+    /// The fleet revision at which the turn was granted.
     pub(crate) revision: u64,
-    /// The run of the host's daemon that holds it, if that is known.
+    /// The ID of the daemon process that holds the turn, if known.
     pub(crate) holder: Option<u64>,
     /// The availability of the host before the turn.
     pub(crate) availability: Availability,
     /// The keys of the affected instances that were working before the turn.
     pub(crate) working: Vec<String>,
-    /// Whether the change brings in a local edit. The hook may have read a further edit by the time it reports.
+    /// Whether the turn was granted for an edited hook file or template. An edit made during the turn does not count.
     pub(crate) is_edit: bool,
 }
 
@@ -163,7 +165,7 @@ pub(crate) struct Failure {
     pub(crate) reason: String,
     /// The reason why the rollout continues without this host, if it does.
     pub(crate) set_aside: Option<SetAside>,
-    /// Whether a host that was set aside may try the same change again.
+    /// Whether the host may retry the same change, after the rollout has continued without it.
     pub(crate) may_retry: bool,
 }
 
@@ -173,7 +175,7 @@ pub(crate) struct Failure {
 pub(crate) enum SetAside {
     /// The service was down before the turn.
     WasDown,
-    /// The hosts without the change have failed at the same time.
+    /// Hosts that had not applied the change failed at the same time.
     SharedFailure,
     /// The fleet runs these values, or has run them before.
     KnownGood,
@@ -183,30 +185,30 @@ pub(crate) enum SetAside {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TurnRequest {
     pub(crate) ticket: Ticket,
-    /// The version that it wants to apply. It is none once the host seems absent: the request then keeps its place, but
-    /// delays no other host.
+    /// The key version that the host wants to apply. `None` while the host is unresponsive, so that the request keeps
+    /// its place in the queue but delays no other host.
     pub(crate) wanted: Option<View>,
     /// Whether the host has no live service, and so needs no turn.
     pub(crate) is_idle: bool,
-    /// Whether the host has a change that has neither passed nor been rolled back.
+    /// Whether the host began a change that has neither succeeded nor been rolled back.
     pub(crate) is_unfinished: bool,
-    /// Whether the host has failed with the wanted values, and has nothing to go back to.
+    /// Whether the host is retrying values that already failed on it, because it has nothing to roll back to.
     pub(crate) is_retry: bool,
 }
 
-/// A host's place in the order of turns, apart from its health.
+/// A host's priority in the rollout queue, before the health of its services is considered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Priority {
-    /// It was resumed after a drain, and goes first until it has the current values.
+    /// The host has returned from a drain, and goes first until it has applied the current values.
     CatchingUp,
-    /// It has rolled back, and goes first, so that a second bad value reaches no further host.
+    /// The host has rolled back, and tries the next change first, so that a second bad value reaches no further host.
     Canary,
     #[default]
     Normal,
-    /// It should have gone first, but did not ask in time. No host waits for it until its next step.
+    /// The host should have gone first but did not request its turn in time. Others stop waiting until it next makes contact.
     Skipped,
-    /// An operator has released it, so it goes last.
+    /// An operator has told the rollout to continue without the host, so the host goes last.
     Released,
 }
 
@@ -222,7 +224,7 @@ pub(crate) enum Watch {
         lost: String,
         is_shared: bool,
     },
-    /// The host was down before its turn, and passes only if its services return.
+    /// The host's services were down before its turn, and must come back for the change to count as successful.
     Returning,
     /// The instance has stayed down, and the rollout has halted or continues without this host.
     Down { key: String, was_working: bool },
@@ -254,7 +256,7 @@ impl HookSettings {
 }
 
 impl Watch {
-    /// Returns whether an instance is under observation because it worked before or after the change.
+    /// Returns whether the instance with this key is monitored because it was working just before or after the change.
     pub(crate) fn was_working(&self, instance: &str) -> bool {
         match self {
             Self::Observing { keys } | Self::Lost { keys, .. } => {
@@ -277,7 +279,7 @@ impl Turn {
 }
 
 impl ParticipantState {
-    /// Returns the name that the protocol has for this state.
+    /// Converts this state to the coarser [`Phase`] that the API uses.
     pub(crate) fn phase(&self) -> Phase {
         match self {
             Self::Applied => Phase::Applied,
@@ -337,7 +339,8 @@ impl Participant {
         self.is_changing() && self.has_turn()
     }
 
-    /// Returns whether the hook is running a command, with or without a turn. A hook that asks again has been interrupted.
+    /// Returns whether the hook is applying or rolling back a change, with or without a turn.
+    /// A pending request for a turn means that the change was interrupted.
     pub(crate) fn is_changing(&self) -> bool {
         matches!(self.state.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
     }
@@ -351,7 +354,7 @@ impl Participant {
         matches!(self.state.phase(), Phase::RollingBack | Phase::Failed)
     }
 
-    /// Returns whether it has failed so often with the same values that nothing should wait for its next try.
+    /// Returns whether the host has retried the same values so often that others should stop waiting for it.
     pub(crate) fn keeps_failing(&self) -> bool {
         self.retries > RETRIES_MAX
     }
@@ -374,12 +377,12 @@ impl Participant {
         self.request.as_ref()?.wanted.as_ref()
     }
 
-    /// Returns whether the hook file has changed since the hook last passed.
+    /// Returns whether the hook file has changed since the hook last succeeded.
     pub(crate) fn has_edited_file(&self) -> bool {
         self.passed_file.is_some() && self.passed_file != self.hook.file
     }
 
-    /// Returns whether applying a view would bring in a local edit, such as one of the hook file or of a template.
+    /// Returns whether applying `view` would also activate a local edit of the hook file or a template.
     pub(crate) fn is_edit(&self, view: &View) -> bool {
         let renders_other_files = self
             .passed
@@ -388,14 +391,15 @@ impl Participant {
         self.has_edited_file() || renders_other_files
     }
 
-    /// Returns whether root has allowed this host to apply a view, whatever that takes down.
+    /// Returns whether root has allowed this host to apply `view` even if that causes an outage.
     pub(crate) fn is_overridden(&self, view: &View) -> bool {
         self.overridden
             .as_ref()
             .is_some_and(|allowed| allowed.is_like(view))
     }
 
-    /// Transitions a host without an unfinished change to `Waiting`. Its failure with the same values stays visible.
+    /// Ends the turn and transitions to `Waiting`, unless the host has already failed with the values in `view`.
+    /// The host must have no unfinished change.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
 
@@ -405,17 +409,17 @@ impl Participant {
             && self.is_broken()
             && !self.hook.is_new
         {
-            // The host is working again, so the report of its rollback was lost.
+            // Assume a rollback whose report was lost, because the host says that it is working again.
             self.state = ParticipantState::RolledBack { failure };
         }
     }
 
-    /// Returns whether an instance that the hook affects has begun to fail after the hook last began a change.
+    /// Returns whether the hook affects `instance`, and the instance started failing after the hook's latest change began.
     pub(crate) fn has_failed_since_change(&self, key: &str, instance: &ServiceInstance) -> bool {
         self.has_failed_after(self.began_at, key, instance)
     }
 
-    /// Returns whether an instance that the hook affects has begun to fail after a time, in seconds since 1970.
+    /// Returns whether the hook affects `instance`, and the instance started failing after the Unix time `time`.
     pub(crate) fn has_failed_after(
         &self,
         time: u64,
@@ -427,12 +431,12 @@ impl Participant {
             && !self.former_roles.contains(key)
     }
 
-    /// Returns whether a service has failed under observation, even if the rollout has not halted yet.
+    /// Returns whether a monitored service is down after the host's change, even if the rollout has not halted yet.
     pub(crate) fn is_losing_service(&self) -> bool {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
 
-    /// Transitions to `Unable`, which returns the turn and lets other hosts go first.
+    /// Transitions to `Unable`, giving up the host's turn and its place in the queue.
     pub(crate) fn give_up(&mut self, view: &View, reason: &str) {
         let reason = reason.to_owned();
         self.enter(ParticipantState::Unable { reason }, view);
@@ -440,7 +444,7 @@ impl Participant {
         self.stop_going_first();
     }
 
-    /// Transitions to `Changing`.
+    /// Transitions to `Changing` when the host starts applying `view`, and counts a retry if those values failed before.
     pub(crate) fn begin(&mut self, view: &View, turn: Option<Turn>) {
         if turn.is_some() && self.priority == Priority::Released {
             self.priority = Priority::Normal;
@@ -513,7 +517,7 @@ impl Participant {
         }
     }
 
-    /// Takes the turn away, and leaves the rest of the state as it is.
+    /// Revokes the host's turn. An `Unconfirmed` host returns to its state from the backup.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }
@@ -537,7 +541,7 @@ impl Participant {
         self.priority = Priority::Released;
     }
 
-    /// Lets a host that was set aside try the same change again.
+    /// Lets the host retry its failed change, provided that the failure was not blamed on the change.
     pub(crate) fn allow_retry(&mut self) {
         if let ParticipantState::Broken { failure, .. } | ParticipantState::RolledBack { failure } =
             &mut self.state
@@ -546,7 +550,7 @@ impl Participant {
         }
     }
 
-    /// Keeps the request of a host that seems absent from delaying others, until the host asks again.
+    /// Suspends an unresponsive host's request for a turn, so that it delays no other host until it is repeated.
     pub(crate) fn suspend_request(&mut self) {
         if let Some(request) = &mut self.request {
             request.wanted = None;

@@ -19,20 +19,20 @@ use crate::fleet::rollout::View;
 /// The number of good versions of the keys, and of good renderings, that a rollout remembers.
 const REMEMBERED_MAX: usize = 16;
 
-/// The hosts whose hooks take turns, and their shared state.
+/// The replicated state of a rollout: the hosts that run the same hook and take turns applying its changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Rollout {
     pub(crate) state: RolloutState,
-    /// The last halt that other values have ended. It still binds hosts that lag behind.
+    /// The last halt that was ended by a change of values. It still blocks lagging hosts that see the bad values.
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
-    /// The first healthy host that has failed with one of those versions.
+    /// The first healthy host that failed to apply a version in `known_good`.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of the renderings that have stayed healthy through the hold on some host, the newest first.
+    /// The digests of rendered files with which some host stayed healthy for the hook's `hold` period, newest first.
     pub(crate) proven_files: Vec<String>,
-    /// The revision of the last request for the hosts to confirm their files.
+    /// The revision at which hosts were last asked to reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: u64,
     /// The last version of the keys that has succeeded on the whole rollout.
     pub(crate) succeeded: Option<View>,
@@ -48,10 +48,10 @@ pub(crate) enum RolloutState {
     /// No change is in progress, and no host is under observation.
     #[default]
     Idle,
-    /// No host has passed the change yet, so it goes to one healthy host at a time.
+    /// No host has applied the change successfully yet, so only one healthy host at a time may try it.
     Canary,
-    /// A host has passed with this version of the keys, so `at-once` applies to it. `is_edit` tells whether that host
-    /// also had an edited hook file or template.
+    /// A host has successfully applied the key version `passed`, so up to `at-once` hosts may now apply it concurrently.
+    /// `is_edit` tells whether that host also had an edited hook file or template.
     Rolling {
         passed: View,
         is_edit: bool,
@@ -61,25 +61,26 @@ pub(crate) enum RolloutState {
     },
 }
 
-/// An operator's pause.
+/// A pause of a rollout, requested by an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pause {
-    /// The time at which it began, in seconds since 1970.
+    /// The Unix time, in seconds, at which the pause began.
     pub(crate) time: u64,
-    /// The last change of the rollout's keys, if that is an undo during the pause.
+    /// The undo that hosts may apply despite the pause. Set only while it is the latest change to the rollout's keys.
     pub(crate) undo: Option<PausedUndo>,
 }
 
-/// An undo that may pass a pause.
+/// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The index above which a host's applied version must be, so that the undo brings it no other change.
+    /// The index that a host must already have passed to apply the undo. A host further behind would pick up other
+    /// changes too.
     pub(crate) applied_after: u64,
-    /// The index before the undo.
+    /// The keyspace's index just before the undo.
     pub(crate) since: u64,
 }
 
-/// A host that was set aside because it failed with values that the fleet has run before.
+/// A host's failure to apply known-good values. The rollout continues unless a second host fails too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecoveryFailure {
     pub(crate) host: String,
@@ -87,7 +88,7 @@ pub(crate) struct RecoveryFailure {
 }
 
 impl Rollout {
-    /// Returns the number of turns, which is the smallest `at-once` of the hosts.
+    /// Returns how many hosts may change concurrently: the smallest `at-once` setting among the participants.
     pub(crate) fn at_once(&self) -> u32 {
         self.participants
             .values()
@@ -122,7 +123,8 @@ impl Rollout {
         self.succeeded.as_ref().map_or(0, |view| view.index)
     }
 
-    /// Returns the version of the keys that a rollback returns to. Overlapping changes succeed before their rollout ends.
+    /// Returns the key version that a rollback restores: the newer of the last known-good version and `succeeded`.
+    /// The latter can be ahead, because overlapping changes succeed before the rollout ends.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -135,13 +137,13 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether another host has passed the change that a participant would make by applying a view.
+    /// Returns whether a canary has already succeeded with the change that `participant` would make by applying `view`.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
         };
 
-        // After `host forget`, nothing shows whether the hook was edited.
+        // Assume an edit if the host's history is unknown, as it is after `host forget`.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
@@ -154,7 +156,7 @@ impl Rollout {
         }
     }
 
-    /// Transitions to `Rolling`, because a host has passed with all its services. A halt stays.
+    /// Transitions to `Rolling` after a host has applied `passed` with all its services up. Does nothing while halted.
     pub(crate) fn widen(&mut self, passed: &View, is_edit: bool) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Rolling {
@@ -164,15 +166,15 @@ impl Rollout {
         }
     }
 
-    /// Transitions back to `Canary`, because a failure casts doubt on the change. A halt stays.
+    /// Transitions back to `Canary` after a failure casts doubt on the change. Does nothing while halted.
     pub(crate) fn narrow(&mut self) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Canary;
         }
     }
 
-    /// Transitions to `Halted`, or replaces the active halt. A halt that other values have fixed already only binds
-    /// hosts that lag behind.
+    /// Transitions to `Halted`, replacing any active halt. If newer values have already fixed `halt`, stores it as
+    /// `ended_halt` instead, and lets the rollout continue.
     pub(crate) fn halt(&mut self, halt: Halt) {
         if halt.fixed_at.is_some() {
             self.ended_halt = Some(halt);
@@ -201,9 +203,9 @@ impl Rollout {
         });
     }
 
-    /// Prepares for the hosts of a lost history, after a restore has skipped to this index.
+    /// Makes every host confirm its state after a restore from backup. `index` is where the restored keyspace resumes.
     pub(crate) fn recover(&mut self, index: u64, revision: u64) {
-        // Move the halt up to the restore, so that no lost version is taken for a later one and ends it.
+        // Advance the halt's index to the restore point, so that a version lost in the restore is not mistaken for a fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
         }

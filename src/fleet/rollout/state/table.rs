@@ -1,4 +1,4 @@
-//! The records as the log and the snapshots hold them: a JSON document under each name.
+//! Storage of the fleet records in the Raft log and in snapshots, as named JSON documents.
 //!
 //! Applying an update compares the revision and stores the documents byte for byte. It contains no policy, so members of
 //! different releases reach the same state, whichever rules their leader runs.
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::{FleetState, Rollout};
 use crate::fleet::rollout::Group;
 
-/// The stored documents, and their decoded form.
+/// The fleet records, both as stored JSON documents and as a decoded [`FleetState`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordTable {
     documents: OrdMap<String, String>,
@@ -19,7 +19,7 @@ pub(crate) struct RecordTable {
     unreadable: OrdSet<String>,
 }
 
-/// The changes of one decision.
+/// The document writes and removals that result from one coordinator decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordUpdate {
     /// The revision that the decision was made on.
@@ -28,7 +28,7 @@ pub(crate) struct RecordUpdate {
     pub(crate) documents: Vec<(String, Option<String>)>,
 }
 
-/// The name of a record of a kind that this release knows. Documents under other names are only kept.
+/// The parsed name of a stored record. Documents with unrecognized names are preserved but not decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RecordName {
     Fleet,
@@ -96,7 +96,7 @@ impl RecordTable {
         &self.documents
     }
 
-    /// Returns the name of a record that this release cannot decode. It may hold a turn or a halt, so no decision is safe.
+    /// Returns the name of an undecodable record, if any. No decision is then safe, because it may hold a turn or a halt.
     pub(crate) fn find_unreadable(&self) -> Option<&str> {
         self.unreadable.get_min().map(String::as_str)
     }
@@ -114,7 +114,7 @@ impl RecordTable {
         true
     }
 
-    /// Returns the update that leads to another state. It keeps the fields that this release does not know.
+    /// Returns the update that turns the current state into `new`, preserving JSON fields unknown to this release.
     pub(crate) fn diff(&self, new: &FleetState) -> RecordUpdate {
         let old = &self.state;
         let mut documents = Vec::from_iter(self.rewrite(&RecordName::Fleet, Some(old), Some(new)));
@@ -145,7 +145,7 @@ impl RecordTable {
         }
     }
 
-    /// Prepares for the hosts of a lost history, after a restore has skipped to this index and revision.
+    /// Applies [`FleetState::recover`] after a restore from backup, and rewrites the affected documents.
     pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         let mut recovered = self.state.clone();
         recovered.recover(v2_index, v3_revision);
@@ -185,7 +185,7 @@ impl RecordTable {
         }
     }
 
-    /// Returns the change of one document, or none if it stays the same.
+    /// Returns the [`RecordUpdate::documents`] entry that turns `before` into `after`, or `None` if they are equal.
     fn rewrite<T: Serialize>(
         &self,
         name: &RecordName,
@@ -306,13 +306,13 @@ fn list_differences<'a, K: Ord, V: PartialEq>(
         .filter(|(_, before, after)| before != after)
 }
 
-/// Copies the fields of `stored` that decoding has dropped from `known` into `new`, in nested objects too.
+/// Recursively copies into `new` the fields that this release does not know: present in `stored` but absent from `known`.
 fn copy_unknown_fields(stored: &Value, known: &Value, new: &mut Value) {
     let (Value::Object(stored), Value::Object(known), Value::Object(new)) = (stored, known, new)
     else {
         return;
     };
-    // Drop the fields of a state that has ended, because they do not describe its successor.
+    // Drop the unknown fields when an enum changes variant, because they describe only the old variant.
     if known.get("kind") != new.get("kind") {
         return;
     }

@@ -1,4 +1,4 @@
-//! The version of the keys, and the hook files, that last succeeded on a whole rollout. Only later changes can be suspects.
+//! A rollout's baseline: the keys and hook files that last succeeded on all hosts. Only later changes can be blamed.
 
 use super::hooks::{FleetHooks, has_working_files};
 use crate::fleet::rollout::coordinator::completion::is_expected;
@@ -7,7 +7,7 @@ use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
 use crate::fleet::rollout::{Group, View};
 
-/// Moves the baseline of each rollout up to the version that all its hosts have passed.
+/// Advances each rollout's baseline to the newest key version that all its hosts have applied successfully.
 pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     let before = state.clone();
     let fleet = FleetHooks::new(&before, reports);
@@ -32,7 +32,7 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     }
 }
 
-/// Returns the newest version that all hosts have passed, or none while a failure or a doubt remains.
+/// Returns the newest key version that succeeded on all hosts, or `None` while a host is failing or its health is uncertain.
 fn find_succeeded<'a>(
     fleet: FleetHooks<'_>,
     group: &Group,
@@ -49,7 +49,7 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // Leave out a host with a fault of its own. It would make every later change a suspect for ever.
+        // Skip hosts with faults unrelated to the change, because they would keep the baseline from ever advancing.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -63,7 +63,7 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Wait for a hook as long as a change does, because it may only be restarting.
+        // Skip a hook that cannot run only if no change is in progress, because the hook may just be restarting.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

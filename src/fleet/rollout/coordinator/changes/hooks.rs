@@ -1,6 +1,6 @@
-//! The state hooks of the fleet, and the stage of each with regard to a change.
+//! The state hooks of the fleet, and how far each has got in applying a change.
 //!
-//! A hook that takes part in a rollout is judged by its steps. Any other one is judged by the report of its host.
+//! The progress of a hook in a rollout comes from its participant record. For other hooks, it comes from the host's report.
 
 use std::collections::BTreeSet;
 
@@ -14,14 +14,14 @@ use crate::fleet::rollout::{
     Cause, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase, View,
 };
 
-/// All that is known about the state hooks of the fleet.
+/// A combined view of the fleet's state hooks, from the rollout records and the hosts' reports.
 #[derive(Clone, Copy)]
 pub(crate) struct FleetHooks<'a> {
     pub(super) state: &'a FleetState,
     pub(super) reports: &'a HookReports,
 }
 
-/// All that is known about one host's hook.
+/// One host's hook, with its rollout record and its latest report, where those exist.
 #[derive(Clone, Copy)]
 pub(crate) struct KnownHook<'a> {
     fleet: FleetHooks<'a>,
@@ -36,7 +36,7 @@ impl<'a> FleetHooks<'a> {
         Self { state, reports }
     }
 
-    /// Lists the hooks that are registered in a rollout or are in a report.
+    /// Lists the hooks that are registered in a rollout or appear in a host's report.
     pub(crate) fn list(self) -> impl Iterator<Item = KnownHook<'a>> {
         let mut names = BTreeSet::new();
         for (group, rollout) in &self.state.rollouts {
@@ -73,7 +73,7 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Rates the hooks that a change covers, as they are now.
+    /// Returns the current progress of each hook that must apply `change`.
     pub(crate) fn rate_covered(self, change: &'a ChangeRecord) -> Vec<HookResult> {
         change
             .list_hooks()
@@ -92,7 +92,7 @@ impl<'a> KnownHook<'a> {
         self.add_hook_key(scope)
     }
 
-    /// Adds the key that holds the hook to the keys that it watches.
+    /// Returns `scope` extended by the key that stores the hook's definition, if there is such a key.
     pub(super) fn add_hook_key(&self, mut scope: KeyScope) -> KeyScope {
         if let Some(key) = self.hook_key()
             && !scope.keys.contains(key)
@@ -102,7 +102,7 @@ impl<'a> KnownHook<'a> {
         scope
     }
 
-    /// Returns the key that holds the hook, if that is in the hook's own keyspace.
+    /// Returns the key that stores the hook's definition, provided that it uses the same API as the hook's watched keys.
     pub(super) fn hook_key(&self) -> Option<&'a String> {
         let report = self.report()?;
         if report.source.as_ref()?.api != self.group.api {
@@ -111,7 +111,8 @@ impl<'a> KnownHook<'a> {
         report.hook_keys.get(&self.group.hook)
     }
 
-    /// Returns whether the hook has got another first key, and still takes its turn in the rollout of the old one.
+    /// Returns whether an edit changed the key that identifies the hook's rollout, while the hook is still registered
+    /// under the old key.
     pub(super) fn is_in_previous_rollout(&self) -> bool {
         if self.registered.is_some() || self.hook_key().is_none() {
             return false;
@@ -121,7 +122,7 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns the host's objection to the key, if this is the load of a hook.
+    /// Returns the host's rejection of a hook definition, if this entry tracks the loading of that definition from a key.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -131,7 +132,8 @@ impl<'a> KnownHook<'a> {
         self.fleet.reports.hosts.get(self.host)
     }
 
-    /// Returns the host's `hooks-from`, if this is the load of a hook.
+    /// Returns the host's `hooks-from` status, if this entry tracks the loading of a hook definition rather than a
+    /// running hook.
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
@@ -146,7 +148,7 @@ impl<'a> KnownHook<'a> {
         self.reported.map(|reported| &reported.progress)
     }
 
-    /// Returns the index of the last version of the keys that it has applied.
+    /// Returns the index of the last key version that the hook applied, or 0 if there is none.
     pub(super) fn applied_index(&self) -> u64 {
         match (self.registered, self.progress()) {
             (Some((_, participant)), _) => participant.applied_index.unwrap_or(0),
@@ -155,7 +157,7 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns its stage with regard to the change that came after the index `since`.
+    /// Returns the hook's progress in applying the change made just after index `since`.
     pub(super) fn rate(&self, since: u64) -> HookResult {
         let state = self.fleet.state;
         if state.has_drain(self.host, Cause::Operator) {
@@ -177,9 +179,10 @@ impl<'a> KnownHook<'a> {
         result
     }
 
-    /// Returns its stage with regard to the keys as they are now. Their last recorded change came after `since`.
+    /// Returns the hook's progress in applying the current keys, whose last recorded change was made just after index
+    /// `since`.
     pub(crate) fn rate_present(&self, since: u64) -> HookResult {
-        // Count a failure after that change too, because its cause may be an untracked key or the hook file.
+        // Report a failure even if the last change was applied, because an untracked key or the hook file may have caused it.
         let is_faulty = self
             .progress()
             .is_some_and(|progress| progress.failure.is_some() || progress.inability.is_some());
@@ -204,7 +207,7 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Removed);
         };
 
-        // An edited `verify` can fail with the very version that the hook has applied.
+        // Check for an ongoing failure too, because an edited `verify` can fail on keys that were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -224,7 +227,7 @@ impl<'a> KnownHook<'a> {
     }
 
     fn rate_load(&self, source: &HookSource, since: u64) -> HookResult {
-        // Leave out a silent host even after its load, because its hook may never have run.
+        // Report a silent host as such even if it loaded the definition, because the hook may never have run.
         if self.is_silent() {
             return self.at(HookStage::Silent);
         }
@@ -244,7 +247,7 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Rates a hook without a rollout that has not applied a change.
+    /// Derives a hook's progress from the attempts in its host's report, for the change made just after index `since`.
     fn rate_attempts(&self, progress: &HookProgress, since: u64) -> HookResult {
         if let Some(reason) = &progress.inability {
             return self.because(HookStage::Unable, reason);
@@ -267,7 +270,8 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Once the whole rollout has passed the change, a further turn and its failure are about a later change.
+        // Treat the change as applied once it has succeeded on all hosts, because any later failure belongs to a
+        // later change.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
         let was_rolled_back =
@@ -309,11 +313,12 @@ impl<'a> KnownHook<'a> {
         self.rate_turn(rollout, participant, since)
     }
 
-    /// Returns the key of an instance that is down after a change. Its rollout may have ended while other hooks were pending.
+    /// Returns the key of a service instance that failed after the host applied the change following index `since`.
+    /// This catches failures after the rollout's own monitoring has ended, while other hooks are still applying the change.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
-        // A host that has given a later turn back still runs the files of the change.
+        // Include a host that gave up a later turn without using it, because it still runs this change's files.
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
         let has_returned_turn = !has_passed_turn
             && participant.state.phase() == Phase::Waiting
@@ -340,7 +345,7 @@ impl<'a> KnownHook<'a> {
             .map(|(key, _)| key.clone())
     }
 
-    /// Rates a running participant that has not passed a change.
+    /// Returns the progress of a running hook that has not yet succeeded with the change made just after index `since`.
     fn rate_turn(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
         let phase = participant.state.phase();
         let latest = participant.wanted().unwrap_or(&participant.view);
@@ -376,7 +381,7 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // A new host falls back on the last good values during a halt, and may keep retrying those for ever.
+        // Report a new host that fell back to the last good values as halted, because it may retry those values forever.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -416,7 +421,8 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns whether nothing shows that it is alive: its host has no report, and it neither has a turn nor asks for one.
+    /// Returns whether the hook shows no sign of life: its host has no report and is not rebooting, and the hook
+    /// neither holds nor requests a turn.
     pub(super) fn is_unheard(&self) -> bool {
         let is_active = self.registered.is_some_and(|(_, participant)| {
             participant.has_turn() || participant.wanted().is_some()
@@ -451,7 +457,7 @@ impl<'a> KnownHook<'a> {
     }
 }
 
-/// Returns whether nothing in a participant's later steps casts doubt on the files that it last applied.
+/// Returns whether the host's last applied files are presumed to work, with no failure, unhealthy turn or restore since then.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
     let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
 

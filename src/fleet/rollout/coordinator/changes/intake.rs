@@ -1,4 +1,4 @@
-//! Takes note of the changes that have entered the history since the last decision.
+//! Creation of records for the key changes that have entered the history since the coordinator's last decision.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use crate::fleet::rollout::coordinator::observations::Observations;
 use crate::fleet::rollout::coordinator::pauses;
 use crate::fleet::rollout::state::{ChangeRecord, FleetState, Replacement};
 
-/// The number of applies and undos whose records are kept.
+/// The maximum number of change records kept for `apply` and `undo` operations.
 const APPLIES_MAX: usize = 256;
 
-/// The number of ordinary writes whose records are kept. It is separate, so that a burst of writes displaces no apply.
+/// The maximum number of change records kept for ordinary writes. A separate limit keeps write bursts from evicting applies.
 const WRITES_MAX: usize = 64;
 
-/// The age, in seconds, above which a change from before the fleet's first hook gets no outcome.
+/// The maximum age, in seconds, of the changes that get a record when the coordinator first reads the history.
 const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
 
-/// Creates a record for each new change that some hook watches, and notes the values that it replaces.
+/// Creates a record for each new change that a hook watches, and marks the in-progress changes that it overwrites.
 ///
-/// Call it before a step is carried out, so that it sees the hooks as they were before the change.
+/// Must run before a host's request is processed, so that it sees the hooks as they were before the change.
 pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     state: &mut FleetState,
     observed: &Observations<'_>,
@@ -77,7 +77,7 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Adds the hooks whose reports the leader lacked when it took note of a change.
+/// Adds newly reported hooks to the change records that were created while some hosts' reports were missing.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state
@@ -93,7 +93,7 @@ fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &O
     }
 }
 
-/// Adds the hooks that watch a changed key to a record. Returns none if the fleet has no such hook.
+/// Adds to `record` every hook that watches a key in `change`. Returns `None` if there is certainly no such hook.
 fn cover_hooks(
     mut record: ChangeRecord,
     change: &KeyChange,
@@ -112,7 +112,7 @@ fn cover_hooks(
     is_watched.then_some(record)
 }
 
-/// Records that a later change has replaced a value of an earlier one, if it has.
+/// Marks the `earlier` change as replaced if `later` modifies any of the same keys.
 fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChange) {
     let mut shared = later
         .keys
@@ -131,7 +131,8 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
         return;
     }
 
-    // Name the latest change, because a wait continues with the values that are current.
+    // Point to the latest replacement, because a client waiting for the earlier change goes on to wait for the
+    // current values.
     record.replacement = Some(Replacement {
         id: later.id,
         since: record.replacement.map_or(later.since, |first| first.since),
@@ -139,7 +140,7 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
     });
 }
 
-/// Removes the records beyond the limits. Those with a final outcome go first, and among them the oldest.
+/// Evicts change records beyond the limits, starting with the oldest finished changes.
 fn drop_old_records(state: &mut FleetState) {
     for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
         let mut records: Vec<(bool, u64)> = state

@@ -1,9 +1,10 @@
 //! The outcome of each change of keys, and its automatic undo.
 //!
-//! The `intake` reads new changes from the history, and notes which hooks watch their keys. Each decision then rates
-//! those `hooks`, and the `verdict` follows from them and from the `suspects` of their failures. `trials` remembers what
-//! the hooks did earlier, and the `baseline` of a rollout tells which changes it has already passed. `sources` adds
-//! the hooks that a change itself brings.
+//! - `intake` reads new changes from the history, and records which hooks watch their keys.
+//! - `sources` adds the hooks whose definitions a change modifies.
+//! - `hooks` determines each hook's progress, and `trials` remembers its earlier attempts.
+//! - `suspects` lists the possible causes of a failure since the rollout's last success, its `baseline`.
+//! - `verdict` decides the outcome.
 
 mod baseline;
 mod hooks;
@@ -22,7 +23,8 @@ use super::timers::Timers;
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, Phase};
 
-/// Decides the outcomes that are due. Returns the ID of a change that must be undone together with these records.
+/// Records the outcome of each change that has finished.
+/// Returns the ID of a failed change that must be undone in the log entry that commits `state`.
 pub(super) fn observe(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -42,7 +44,7 @@ pub(super) fn observe(
         fleet.cover_loaded_hooks(&mut change);
         trials::observe(&mut change, fleet);
 
-        // Leave further outcomes to the next decision, because an undo changes their suspects.
+        // After scheduling an undo, defer the other outcomes to the next decision, because the undo affects what they blame.
         if undo.is_none() {
             let judge = Judge {
                 id,
@@ -70,7 +72,7 @@ pub(super) fn observe(
         }
     }
 
-    // Stop waiting for hooks that could not try the decided changes, before the next change waits for them again.
+    // Advance the baseline past hooks that cannot run now, because the next change would make it wait for them again.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

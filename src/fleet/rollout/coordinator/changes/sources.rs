@@ -1,7 +1,8 @@
-//! The changes of keys that hold hooks.
+//! Tracking of changes to keys that store hook definitions.
 //!
-//! A host must load such a key before its hook can run. An outcome covers that *load* like a hook, under the name
-//! [`SOURCE_NAME`]. The report that confirms a load also has the loaded hook, which the outcome covers from then on.
+//! A host must load a definition before the hook can run. The change's record tracks that *load* as a pseudo-hook
+//! named [`SOURCE_NAME`]. The report that confirms the load also lists the loaded hook, which is tracked from then
+//! on.
 
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
@@ -9,19 +10,20 @@ use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::state::ChangeRecord;
 use crate::fleet::rollout::{Group, HookResult, KeyScope};
 
-/// The number of loads that one change covers on one host. It bounds the record if a prefix holds other keys than hooks.
+/// The maximum number of hook definitions tracked per change and host. It bounds the record if a prefix holds unrelated keys.
 const LOADS_MAX: usize = 256;
 
 impl<'a> FleetHooks<'a> {
-    /// Lists the keys from which each host takes hooks.
+    /// Lists each host's `hooks-from` prefixes, from which it loads hook definitions.
     pub(crate) fn list_source_scopes(self) -> impl Iterator<Item = KeyScope> {
         self.list_sources()
             .map(|(_, source)| to_scope(source, &source.prefixes))
     }
 
-    /// Rates the selected prefixes of each host, and its rejected hooks there, with regard to the keys as they are now.
+    /// Returns each host's progress in loading the current hook definitions: one result per selected `hooks-from`
+    /// prefix, and one per selected definition that the host rejected.
     ///
-    /// `find_since` returns the index before the last change of some keys.
+    /// `find_since` returns the index just before the last change to the given keys.
     pub(crate) fn rate_sources(
         self,
         is_selected: impl Fn(&KeyScope) -> bool,
@@ -42,7 +44,7 @@ impl<'a> FleetHooks<'a> {
         results
     }
 
-    /// Adds the loads that a change causes to its record.
+    /// Makes `record` wait for each host to load the hook definitions that `change` modifies.
     pub(super) fn cover_loads(self, record: &mut ChangeRecord, change: &KeyChange) {
         for (host, source) in self.list_sources() {
             let scope = to_scope(source, &source.prefixes);
@@ -60,7 +62,7 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Adds the state hooks that have come from the loads of a change to its record.
+    /// Makes `record` also wait for the state hooks that hosts have loaded from the changed definitions.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 
@@ -72,7 +74,7 @@ impl<'a> FleetHooks<'a> {
                 continue;
             };
 
-            // The index of a hook in the other keyspace says nothing about this change.
+            // Skip hooks that watch the other API's keyspace, because their indices are not comparable with this change's.
             let hooks = report.hooks.keys().filter(|group| {
                 group.api == load.api && report.hook_keys.get(&group.hook) == Some(&load.key)
             });

@@ -6,7 +6,7 @@ use crate::fleet::rollout::coordinator::history::{ChangeHistory, KeyChange};
 use crate::fleet::rollout::state::{FleetState, Halt, Rollout};
 use crate::fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 
-/// The number of changes that are read for one failure. So many can only mean that there is no sole suspect.
+/// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
 const CHANGES_MAX: usize = 64;
 
 /// A failure for which the keys or the hook file may be to blame: a halt, or a failure of a hook without a rollout.
@@ -17,21 +17,21 @@ pub(super) struct Incident<'a> {
     /// The index of the version that last succeeded.
     pub(super) baseline: u64,
     pub(super) reason: String,
-    /// Whether its host has proven its name.
+    /// Whether the host that reported the failure is authenticated.
     pub(super) is_trusted: bool,
     scope: KeyScope,
-    /// Whether a file on the host has changed.
+    /// Whether the hook file or a template was edited locally on the host.
     is_edited: bool,
-    /// Whether the hook has never passed on its host.
+    /// Whether the hook has never succeeded on its host.
     is_new: bool,
 }
 
-/// The history of a hook's keys since they last succeeded.
+/// The result of searching the change history for the causes of a hook's failure.
 pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
-    /// The changes that have been undone, each with its undo.
+    /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The index before the change that has added the hook's key, if that is among those changes.
+    /// The index just before the hook's definition key was created, if the search reached that change.
     added_after: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Incident<'a> {
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
-        // A rollout that was halted when the cluster version was raised has no baseline yet.
+        // Estimate a missing baseline from the hosts' records. A rollout halted during the upgrade to version 6 has none.
         let baseline = if rollout.succeeded_index() == 0 {
             let applied = rollout
                 .participants
@@ -77,7 +77,8 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // A hook that returns after its removal reports its old failure first, and the halt keeps that index.
+        // Prefer the host's latest failed index, because a removed and re-added hook causes a halt at its old
+        // failure's index.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
@@ -129,7 +130,7 @@ impl<'a> Incident<'a> {
         Some(Self {
             hook,
             index: rejected.index,
-            // Each write replaces the whole hook, so no earlier one can be the cause.
+            // Blame only writes after `since`, because each write replaces the whole definition.
             baseline: since,
             reason: rejected.explain(),
             is_trusted: hook.report()?.is_source_trusted,
@@ -143,7 +144,7 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Finds the suspects.
+    /// Searches the history for everything that changed since the hook last succeeded, and so may have caused this failure.
     pub(super) fn inquire(&self, state: &FleetState, history: &dyn ChangeHistory) -> Inquiry {
         let (changes, baseline) = self.list_recent_changes(state, history);
         let is_from_change = changes
@@ -193,7 +194,7 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Lists the changes of the hook's keys since they last succeeded, the newest first. Also returns the index of that success.
+    /// Returns the changes to the hook's keys since its last success, newest first, and the index of that success.
     fn list_recent_changes(
         &self,
         state: &FleetState,
@@ -207,7 +208,7 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // The baseline lags behind a change that only some hosts of the rollout watch.
+            // Stop at a change that has succeeded, because the baseline lags if only some hosts watch the changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -231,25 +232,25 @@ impl<'a> Incident<'a> {
         values.is_some_and(|values| values.before.is_none())
     }
 
-    /// Returns whether a change has brought the hook, so that the hook has seen no earlier change.
+    /// Returns whether `change` introduced the hook, so that no earlier change can have caused its failure.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
-        // A hook that gets another first key, or replaces a rejected version, also begins without a baseline.
+        // Also count a hook without a baseline as new, as after changing its first key or fixing a rejected definition.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
 }
 
 impl Inquiry {
-    /// Returns whether a failure with the version at an index is over, because its change was undone or its hook removed.
+    /// Returns whether a failure at `index` is obsolete, because its change was undone or the hook has since been recreated.
     pub(super) fn is_outdated(&self, index: u64) -> bool {
         self.has_undone_change_at(index) || self.added_after >= Some(index)
     }
 
-    /// Returns whether the version at an index contains a change that has been undone since.
+    /// Returns whether the keys at `index` include a change that was later undone.
     pub(super) fn has_undone_change_at(&self, index: u64) -> bool {
         self.undone
             .iter()

@@ -1,11 +1,11 @@
-//! Remembers what later steps and reports no longer show: which hooks were failing before a change, and whether its own
-//! values were tried before a later change replaced them.
+//! Per-change history that later reports would overwrite: which hooks were already failing before the change, and
+//! whether its values were tried before a later change replaced them.
 
 use super::hooks::{FleetHooks, KnownHook};
 use crate::fleet::rollout::Phase;
 use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, ParticipantState, Trial, Watch};
 
-/// Updates the record of a change in progress.
+/// Records in `change` whether its hooks have tried its values, and which hooks were already failing before it.
 pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     let mut all_covered = std::mem::take(&mut change.covered);
 
@@ -28,7 +28,7 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     change.covered = all_covered;
 }
 
-/// Returns the index of the latest version up to `since` with which a hook is failing, or its rollout is halted.
+/// Returns the highest index, up to `since`, of a key version that is failing on the hook or halting its rollout.
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 
@@ -45,7 +45,7 @@ fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     indices.into_iter().filter(|index| *index <= since).max()
 }
 
-/// Returns whether a hook has passed since it failed with the version at an index.
+/// Returns whether the hook has succeeded since it failed to apply the keys at `failed_index`.
 fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
     if let Some((rollout, participant)) = hook.registered {
         return participant.state == ParticipantState::Applied
@@ -100,7 +100,7 @@ fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHook
     }
 }
 
-/// Returns the state of a trial that a participant has begun.
+/// Returns the state of the hook's attempt to apply `change`, based on its current rollout phase.
 fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> Trial {
     let Some((_, participant)) = hook.registered else {
         return Trial::Untried;
@@ -118,7 +118,7 @@ fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> Trial {
     }
 }
 
-/// Returns whether a participant that has passed with the values of a change has lost a service since.
+/// Returns whether a service went down on the hook's host after the host had successfully applied `change`.
 fn has_lost_service(change: &ChangeRecord, hook: &KnownHook<'_>) -> bool {
     hook.registered.is_some_and(|(_, participant)| {
         let has_lost = matches!(

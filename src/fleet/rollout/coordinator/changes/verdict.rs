@@ -1,7 +1,7 @@
 //! Decides the outcome of one change.
 //!
-//! A failure for which the change may be to blame ends it at once. Any other failure ends it only when no hook is pending,
-//! because the change must stay under observation while it reaches further hosts.
+//! A change fails immediately if it may have caused a hook's failure. After an unrelated failure, the outcome is
+//! deferred until no hook is pending, because the change must still be monitored while it reaches further hosts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,16 +16,17 @@ use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
-/// The time for which a failure that is not the change's fault must last. The hook may be about to try again.
+/// The grace period for a hook to retry, before a failure that the change did not cause makes the outcome final.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// The same for a hook that cannot try the change. It may be restarting, or reconnecting to the cluster.
+/// The grace period before a change fails because a hook cannot run. The hook may be restarting or reconnecting.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The longest wait for hooks that will take no further step. It exceeds the time in which a lost service halts a rollout.
+/// The maximum wait for stalled hooks. It is longer than a failed service takes to halt a rollout, so that the halt
+/// comes first.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
-/// A change in progress, with the inputs of its verdict.
+/// A change in progress, with the data needed to decide its outcome.
 pub(super) struct Judge<'a> {
     pub(super) id: u64,
     pub(super) change: &'a ChangeRecord,
@@ -33,14 +34,14 @@ pub(super) struct Judge<'a> {
     pub(super) evidence: &'a Evidence<'a>,
 }
 
-/// A final outcome.
+/// The final outcome of a change, with the hooks that did not apply it.
 pub(super) struct Verdict {
     pub(super) outcome: ChangeOutcome,
     /// The hooks that have not applied the change.
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A failure with a version of the keys that contains the change.
+/// A hook failure on keys that include the change being judged, with the failure's possible causes.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
@@ -49,7 +50,7 @@ struct Finding<'a> {
 }
 
 impl<'a> Judge<'a> {
-    /// Returns the outcome, once it is final.
+    /// Returns the change's final outcome, or `None` while the change is still in progress.
     pub(super) fn decide(&self, timers: &mut Timers) -> Option<Verdict> {
         let findings = self.list_findings();
         let is_blamed = findings.iter().any(|finding| finding.excuse.is_none());
@@ -64,7 +65,7 @@ impl<'a> Judge<'a> {
             return None;
         }
 
-        // Keep the cause, although the failed hook may be rolling back or have its service again.
+        // Report each failed hook with its original error, even if it is now rolling back or has recovered.
         for Finding { incident, .. } in &findings {
             let failed = incident.hook.because(HookStage::Failed, &incident.reason);
             results.retain(|result| (&result.group, &result.host) != (&failed.group, &failed.host));
@@ -79,7 +80,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Ends the wait for services that stay unhealthy without causing a halt, and for hosts that have never been heard.
+    /// Resolves the pending results after `STALL_LIMIT`: unhealthy services become `Failed`, and hosts without
+    /// reports `Silent`.
     fn give_up_on_stalled(&self, results: &mut [HookResult], timers: &mut Timers) {
         let pending = Vec::from_iter(
             results
@@ -136,7 +138,8 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // The later change is no suspect, so it has left the bad values in place.
+        // Report a failure instead of "superseded" if only this change is to blame: the later change left the bad
+        // values in place.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }
@@ -265,7 +268,7 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include a halt that has ended, because later values can end one in the decision that begins it.
+        // Include ended halts, because a halt that newer values have already fixed is never active.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout
@@ -276,7 +279,8 @@ impl<'a> Judge<'a> {
         incidents
     }
 
-    /// Finds the suspects of a failure. Returns none if one of them has been undone, because the hosts then try again.
+    /// Determines what may have caused `incident`. Returns `None` if a suspected change was undone, because the hosts
+    /// then retry.
     fn examine(&self, covered: &CoveredHooks, incident: Incident<'a>) -> Option<Finding<'a>> {
         let inquiry = incident.inquire(self.fleet.state, self.evidence.observed.history);
         if inquiry.has_undone_change_at(incident.index) {
@@ -310,7 +314,7 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// Returns whether some hook has applied the change, and all others have too or are left out.
+/// Returns whether at least one hook applied the change, and every other hook either applied it or is exempt (e.g. drained).
 fn have_succeeded(results: &[HookResult]) -> bool {
     let mut counted = results
         .iter()

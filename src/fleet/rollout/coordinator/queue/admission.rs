@@ -1,4 +1,4 @@
-//! The answer to a request for a turn, a reboot or a drain, and what a grant means for the waiters that it passes.
+//! Admission of requests for a turn, a reboot or a drain, and the bookkeeping for the queued requests that a grant overtakes.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use crate::fleet::rollout::coordinator::observations::Evidence;
 use crate::fleet::rollout::state::{FleetState, Health, Participant, Priority, Ticket};
 use crate::fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
 
-/// The result of a request.
+/// The coordinator's verdict on a request, with its explanation.
 pub(crate) struct Answer {
     pub(crate) verdict: Verdict,
     /// The cause of a wait, or a warning about an accepted request.
     pub(crate) blocker: Option<ListedBlocker>,
-    /// The keys of the instances that take over the traffic of those which the request takes down.
+    /// The keys of the service instances that take over traffic while the requesting host is down.
     pub(crate) substitutes: Vec<String>,
 }
 
@@ -36,7 +36,8 @@ impl Answer {
     }
 }
 
-/// Decides whether a waiter may begin. `is_overdue` tells that it has waited long enough for a host that goes first.
+/// Decides whether the queued turn or reboot `id` may begin, and updates the requests that it overtakes.
+/// `is_overdue` means that it has timed out waiting for a higher-priority host.
 pub(in crate::fleet::rollout::coordinator) fn admit(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -58,9 +59,9 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_passed(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // The waiter could have begun and has not, so it loses its place.
+            // Drop an overtaken request that was free to begin, because its host did not use the chance.
             Some(_) if is_ready => None,
-            // Restart the count, because the host that it waits for may be dead.
+            // Reset a blocked request's overtake count, because the host that it waits for may be dead.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -81,14 +82,15 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
     }
 }
 
-/// Keeps each further waiter from waiting for the same absent host again.
+/// Skips the host `absent`, which failed to take its turn in time, so that later requests need not time out on it too.
 fn skip_absent_host(
     state: &mut FleetState,
     queue: &Queue<'_>,
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the hooks behind it, which may be absent too. Those that are not ask again at once, and keep their places.
+    // Suspend the requests queued behind the absent host, since they may be stale too. Live hosts ask again and keep
+    // their places.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -129,8 +131,10 @@ fn update_ticket(
 }
 
 impl<'a> Queue<'a> {
-    /// Decides an operator's drain. It waits for a peer that is on its way back, and for a failing follower. If it takes
-    /// the last instance down for another reason, it is accepted with a warning, because scripts expect it to succeed.
+    /// Decides whether an operator may drain `host` now.
+    ///
+    /// The drain waits for a needed peer that is about to return, and for a failing load balancer hook. Otherwise,
+    /// taking down a service's last instance causes only a warning, because scripts expect a drain to succeed.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -196,8 +200,8 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the earlier waiters that one passes if it begins, each with whether it could begin too. Of the blocked waiters
-    /// of a rollout, only the first counts.
+    /// Lists the earlier requests that granting `id` would overtake, each with whether it is ready to begin.
+    /// A blocked request is listed only if it is the first in its rollout.
     fn list_passed(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

@@ -10,7 +10,7 @@ use crate::fleet::rollout::state::{Health, Watch};
 use crate::fleet::rollout::{Cause, Group, ListedBlocker, Obstacle};
 
 impl Queue<'_> {
-    /// Returns the cause of a hook's wait or, without a group, of a reboot's.
+    /// Returns why `host` is waiting for its turn in `group`, or for its reboot if `group` is `None`.
     pub(crate) fn explain(&self, host: &str, group: Option<&Group>) -> Option<ListedBlocker> {
         let blocker = self.verdicts.get(&(host, group))?.as_ref()?;
         Some(self.explain_blocker((host, group), blocker))
@@ -84,8 +84,8 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns the last instance that keeps a host waiting behind the retries of another one. Two hosts that keep failing
-    /// can hold the turn alternately for ever, which would look like progress.
+    /// Returns the last-instance blocker that is masked by a wait for a repeatedly failing host's turn.
+    /// Without this, two failing hosts could alternate turns forever, and the wait would never be reported as stuck.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -102,7 +102,7 @@ impl Queue<'_> {
             .check_instances(&waiter.planned, &self.disruptions)
     }
 
-    /// Returns whether a host has failed repeatedly with the same change, and asks for no other one.
+    /// Returns whether `host` has failed repeatedly with the same change, and is not requesting a different change.
     fn keeps_failing(&self, host: &str) -> bool {
         self.state.hooks_of(host).any(|(_, participant)| {
             participant.keeps_failing()
@@ -112,7 +112,8 @@ impl Queue<'_> {
         })
     }
 
-    /// Returns whether no pending turn or reboot can end a wait. A halt and a failed host are reported as such instead.
+    /// Returns whether no pending turn or reboot can clear `blocker`. False for halts and failed hosts, which are
+    /// reported separately.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
@@ -131,7 +132,8 @@ impl Queue<'_> {
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
 
-            // Report only a shared loss, because any other one soon ends in a halt or a recovery.
+            // Count the wait as stuck only if unchanged hosts lost the service too. Otherwise a halt or a recovery
+            // soon follows.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {
@@ -191,7 +193,7 @@ impl Queue<'_> {
     }
 }
 
-/// Returns the harm of ignoring a blocker, if an override can ignore it.
+/// Describes the harm of overriding `blocker`, or returns `None` if it cannot be overridden.
 fn describe_consequence(blocker: &Blocker) -> Option<String> {
     match blocker {
         Blocker::LastInstance { service, .. } => {

@@ -5,28 +5,28 @@ use std::fmt;
 use crate::fleet::rollout::state::{FollowerName, Health, SetAside};
 use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 
-/// The reason for a wait.
+/// The reason why a turn, a reboot or a drain must wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Blocker {
-    /// A reason that earlier releases have too, such as a halt or another host's turn.
+    /// A reason that older clients also understand, such as a halt or another host's turn.
     Obstacle(Obstacle),
-    /// The waiter has the last healthy instance of a service. `host` has another instance, and `cause` tells whether the
-    /// cluster has taken that one out.
+    /// The waiting host has the last healthy instance of `service`. `host` has another instance, which is unavailable.
+    /// `cause` is set if a turn, drain or reboot took that instance down.
     LastInstance {
         service: String,
         host: String,
         health: Health,
         cause: Option<OutCause>,
     },
-    /// It is not yet known whether a service is redundant, or is a role that has just moved.
+    /// It is not yet known whether `service` runs on several hosts at once, or has just failed over between them.
     UnknownRedundancy {
         service: String,
     },
-    /// The change is untried, and this host is trying one.
+    /// No host has applied the change successfully yet, and `host` is the current canary.
     Canary {
         host: String,
     },
-    /// An updated host has lost a service, or may have.
+    /// A service is down, or may be down, on a host that has already applied the change.
     LostService {
         host: String,
         key: String,
@@ -44,7 +44,7 @@ pub(super) enum Blocker {
 }
 
 impl Blocker {
-    /// Returns the host that is waited for.
+    /// Returns the host that causes the wait, if any.
     pub(super) fn host(&self) -> Option<&str> {
         match self {
             Self::Obstacle(obstacle) => obstacle.host(),
@@ -58,7 +58,7 @@ impl Blocker {
         }
     }
 
-    /// Returns the stable name of its kind.
+    /// Returns the stable identifier for [`ListedBlocker::kind`].
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Obstacle(Obstacle::Halted { .. }) => "halted",
@@ -81,7 +81,7 @@ impl Blocker {
         }
     }
 
-    /// Returns the nearest reason that the programs of 0.3.0 can parse, for a waiter on this host.
+    /// Converts this blocker to the closest [`Obstacle`] that 0.3.0 clients can parse. `waiter` is the waiting host's name.
     pub(super) fn to_obstacle(&self, waiter: &str) -> Obstacle {
         if let Self::Obstacle(obstacle) = self {
             obstacle.clone()

@@ -1,4 +1,4 @@
-//! The disruptions that the cluster has allowed, and the requests for further ones.
+//! The ongoing service disruptions (turns, failures, drains and reboots), and the queued requests for new disruptions.
 
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::state::{
@@ -7,7 +7,7 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, OutCause, Phase};
 
-/// A host with the rollout in which it waits. Without a rollout, it waits to reboot.
+/// The identity of a queued request: a host name and a rollout, or `None` for a reboot.
 pub(crate) type WaiterId<'a> = (&'a str, Option<&'a Group>);
 
 /// One host's hook in a rollout.
@@ -23,19 +23,19 @@ pub(super) struct Hook<'a> {
 pub(super) struct Disruption<'a> {
     pub(super) host: &'a str,
     pub(super) kind: DisruptionKind,
-    /// The hook that causes it. Drains and reboots have none.
+    /// The hook that causes the disruption, or `None` for a drain or a reboot.
     pub(super) hook: Option<Hook<'a>>,
-    /// Whether the affected services were down before it began.
+    /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether it counts outside its own rollout.
+    /// Whether the requester is trusted, so that the disruption also delays hosts outside its own rollout.
     pub(super) is_trusted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DisruptionKind {
-    /// A turn whose command or rollback runs.
+    /// A turn whose command or rollback is currently running.
     RunningTurn,
-    /// A turn that was interrupted, or that a restore has assumed.
+    /// A turn that was interrupted, or that the host is presumed to hold after a cluster restore.
     PausedTurn,
     /// A change that has failed, and was not rolled back.
     Broken,
@@ -47,7 +47,7 @@ pub(super) enum DisruptionKind {
 
 /// A request for a turn or a reboot.
 pub(super) struct Waiter<'a> {
-    /// The disruption that it would cause.
+    /// The disruption that granting the request would cause.
     pub(super) planned: Disruption<'a>,
     pub(super) rank: Rank,
     pub(super) ticket: Ticket,
@@ -55,7 +55,7 @@ pub(super) struct Waiter<'a> {
     pub(super) is_overridden: bool,
 }
 
-/// The class by which waiters are ordered before their tickets.
+/// The priority class of a queued request. Requests within a class are served in order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
     /// The host's service is down, so the change can only help.
@@ -63,7 +63,7 @@ pub(super) enum Rank {
     /// The host has rolled back, or catches up after a drain.
     First,
     Normal,
-    /// The host was released, or retries a change after it was set aside.
+    /// An operator has released the host, or the host is retrying a failure that was not blamed on the change.
     Last,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Disruption<'a> {
         self.hook.is_some() && self.group() == other.group()
     }
 
-    /// Returns whether it ends without a further grant.
+    /// Returns whether the disruption is a running command or a reboot, and so will end by itself.
     pub(super) fn is_running(&self) -> bool {
         matches!(
             self.kind,
@@ -116,12 +116,12 @@ impl<'a> Disruption<'a> {
             .is_none_or(|hook| hook.participant.hook.affects(key, instance))
     }
 
-    /// Returns the names in its hook's `services`.
+    /// Returns the `services` setting of the hook that causes the disruption, if any.
     pub(super) fn named_services(&self) -> Option<&'a [String]> {
         self.hook?.participant.hook.services.as_deref()
     }
 
-    /// Returns the name that the protocol has for it.
+    /// Converts the disruption to the [`OutCause`] that the API reports.
     pub(super) fn cause(&self) -> OutCause {
         let hook = self
             .group()
@@ -159,13 +159,13 @@ impl<'a> Waiter<'a> {
             .is_some_and(|hook| hook.participant.has_turn())
     }
 
-    /// Returns whether it would add to the hosts that are out.
+    /// Returns whether granting the request would take an additional host out of service.
     pub(super) fn needs_capacity(&self) -> bool {
         !self.is_idle() && !self.has_turn()
     }
 }
 
-/// Lists the present disruptions.
+/// Lists the turns, failed changes, drains and reboots that may currently be keeping services down.
 pub(super) fn list_disruptions(state: &FleetState) -> Vec<Disruption<'_>> {
     let mut disruptions = Vec::new();
     for (group, rollout) in &state.rollouts {

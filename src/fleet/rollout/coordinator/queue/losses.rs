@@ -1,4 +1,4 @@
-//! The wait for an updated host that has lost a service, and the repairs that are exempt from it.
+//! Blocking of a rollout while an already updated host has lost a service, except for turns that may repair a host.
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, Hook, Rank, Waiter};
@@ -7,7 +7,7 @@ use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::state::{Availability, Health};
 
 impl<'a> Safety<'a> {
-    /// Returns an updated host that has lost a service, unless the waiter's turn may repair one.
+    /// Returns a blocker if a service is down on an already updated host, unless the waiter's turn may be a repair.
     pub(super) fn check_updated_hosts(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let Hook {
             group,
@@ -38,7 +38,7 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // Do not delay an undo because of the values that it undoes.
+        // Allow a return to known-good values, because the service was lost with the values that it reverts.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -48,7 +48,7 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Returns a host that has lost a service with the files that a recovered host wants. Such files are no repair.
+    /// Returns a blocker if a host that has recovered requests a change that has already broken a service on another host.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,

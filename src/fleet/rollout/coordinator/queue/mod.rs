@@ -1,4 +1,4 @@
-//! The one queue of all turns and reboots: who may begin now, and why the others wait.
+//! The shared queue of rollout turns and reboots, which determines who may begin now and why the others wait.
 //!
 //! `safety` decides whether a waiter may begin beside the present `disruption`s. This file adds the order. A waiter yields
 //! only to an earlier one that can begin now, or that waits for a host which comes back by itself, so waiters cannot form
@@ -27,10 +27,10 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, TurnNews, TurnTerms,
 };
 
-/// The number of later waiters that may pass a blocked one. With none, a hook of the whole fleet would slow down all others.
+/// The number of times that a blocked request may be overtaken. With 0, a fleet-wide hook would slow down all other hooks.
 const OVERTAKEN_MAX: u8 = 8;
 
-/// The verdicts for all waiters at one moment.
+/// A snapshot of the queued turns and reboots, with whether each may begin or what blocks it.
 pub(crate) struct Queue<'a> {
     pub(super) state: &'a FleetState,
     safety: Safety<'a>,
@@ -39,11 +39,11 @@ pub(crate) struct Queue<'a> {
     verdicts: BTreeMap<WaiterId<'a>, Option<Blocker>>,
 }
 
-/// The waiters that have been considered so far, as if each one that may begin had begun.
+/// The scheduler's working state, which assumes that every request found ready so far has begun.
 struct Plan<'a, 'q> {
     disruptions: Vec<Disruption<'a>>,
     ready: Vec<&'q Waiter<'a>>,
-    /// The blocked waiters that have been passed too often.
+    /// The blocked requests that have been overtaken `OVERTAKEN_MAX` times.
     starving: Vec<&'q Waiter<'a>>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> Queue<'a> {
         )
     }
 
-    /// Returns the status of a hook or, without a group, of a reboot.
+    /// Returns the queue status of the host's hook in `group`, or of its reboot if `group` is `None`.
     pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
         let rollout = group.and_then(|group| self.state.rollouts.get(group));
         let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
@@ -111,7 +111,7 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// Lists the hosts that are out, once for each cause.
+    /// Lists the hosts whose services may be down, once per cause. Operator drains are excluded.
     pub(super) fn list_out(&self) -> impl Iterator<Item = (&'a str, OutCause)> {
         self.disruptions
             .iter()
@@ -146,7 +146,7 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns the reason why the next waiter may not begin, or adds it to the plan.
+    /// Returns what blocks `waiter`, given the earlier requests in `plan`. If nothing does, reserves its capacity in `plan`.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
         // Keep no capacity free for a reboot that could not get the reboot lock anyway.
         let is_reboot = |other: &Disruption<'_>| {
@@ -195,7 +195,7 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns a host that goes first, although there is capacity for the waiter. The plan includes the waiter.
+    /// Returns a host that must go before `waiter` even though capacity is available. `plan` must already include `waiter`.
     fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
         let mut in_other_rollouts = plan
             .ready
@@ -207,7 +207,7 @@ impl<'a> Queue<'a> {
             return Some(blocked.planned.host);
         }
 
-        // Do not delay a host that is out already, because the others may be waiting for its return.
+        // Do not delay a host that is already out of service, because the others may be waiting for its return.
         let is_out = self.disruptions.iter().any(|own| {
             own.host == waiter.planned.host
                 && (own.is_return() || own.kind == DisruptionKind::Broken)
@@ -289,7 +289,8 @@ impl<'a> Queue<'a> {
             || share_service()
     }
 
-    /// Returns whether a blocker from outside the waiter's rollout ends without a further grant.
+    /// Returns whether `blocker` is due to a running turn or a reboot outside the waiter's rollout, and so will clear
+    /// by itself.
     fn is_transient(&self, blocker: &Blocker) -> bool {
         let (Blocker::Obstacle(Obstacle::Out { host, .. })
         | Blocker::LastInstance {

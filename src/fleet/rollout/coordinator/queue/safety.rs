@@ -1,4 +1,4 @@
-//! The conditions under which one waiter may begin, regardless of the order of the queue.
+//! The safety checks that a turn or a reboot must pass, regardless of its position in the queue.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,14 +13,14 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
-/// The records and the announcements, with the indices that the checks share.
+/// The inputs of the safety checks (fleet records and service announcements), with caches that the checks share.
 pub(super) struct Safety<'a> {
     pub(super) state: &'a FleetState,
     list_announced: ListAnnounced<'a>,
     /// The results of `list_announced`, by directory.
     listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
     services: OnceCell<Services<'a>>,
-    /// For each rollout, the lost service that pauses it.
+    /// A per-rollout cache of the blocker caused by a failed service on an already updated host.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
 }
 
@@ -61,7 +61,7 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // Let a host that has replaced nothing, or has nothing to go back to, retry at its own pace.
+        // Allow a retry if the failure replaced no files, or if the host has nothing to roll back to.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -72,7 +72,7 @@ impl<'a> Safety<'a> {
         failure.set_aside.map(Blocker::SetAside)
     }
 
-    /// Returns the reason why a waiter may not begin beside these disruptions.
+    /// Returns why it is unsafe for `waiter` to begin while `disruptions` are in progress, or `None` if it is safe.
     pub(super) fn check(
         &self,
         waiter: &Waiter<'a>,
@@ -111,8 +111,8 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether a disruption needs a turn that cannot begin before the planned one has repaired a service. If it
-    /// counted towards `at-once`, the two hosts would wait for each other.
+    /// Returns whether the host of `other` is waiting for a turn that cannot begin until `planned` has repaired a service.
+    /// Counting `other` towards `at-once` would then deadlock the two hosts.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -155,7 +155,7 @@ impl<'a> Safety<'a> {
         is_paused_by_loss || failed_services.any(has_last_instance)
     }
 
-    /// Returns a host whose reboot, return or other hook uses up the waiter's `at-once`.
+    /// Returns a blocker if other hosts' reboots, returns from drains or hooks already use up the waiter's `at-once` limit.
     fn check_capacity(
         &self,
         waiter: &Waiter<'a>,
@@ -175,7 +175,7 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Hosts that return together must not wait for each other.
+        // If this host is returning from a drain, ignore other returning hosts, so that they do not deadlock.
         let is_returning = own.iter().any(Disruption::is_return);
         let mut hosts = BTreeSet::new();
         others
@@ -208,7 +208,8 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // A reboot waits for the turns of the hosts that it shares a rollout with. The reboot lock limits other reboots.
+        // For a reboot, count only the turns of hosts that share a rollout with it, because the reboot lock limits
+        // other reboots.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -222,7 +223,8 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether a failed hook may have broken a service of the waiter, without any announcement to show that.
+    /// Returns whether the failed hook `broken` may have caused an outage that matters to `waiter` but that no
+    /// announcement shows.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -242,7 +244,7 @@ impl<'a> Safety<'a> {
         !is_unrelated && !is_observed
     }
 
-    /// Returns a service whose last healthy instance a disruption would take down.
+    /// Returns a blocker if `planned` would take down the last healthy instance of a service.
     pub(super) fn check_instances(
         &self,
         planned: &Disruption<'a>,
@@ -309,14 +311,16 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a follower that would not notice the withdrawal of a healthy instance.
+    /// Returns a blocker if a failing hook, such as a load balancer's, would keep routing to an instance that
+    /// `planned` takes down.
     pub(super) fn check_followers(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         if !Rule::FollowersConfirm.applies() {
             return None;
         }
 
-        // Include what a turn has just withdrawn, because a follower that has refused an empty list still sends it requests.
-        // Require a substitute, because without one that follower recovers only when the turn ends.
+        // Include instances that this turn has already withdrawn, because a load balancer that rejected an empty
+        // backend list still routes to them. Do so only if a substitute exists: otherwise the balancer cannot recover
+        // until the turn ends.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -340,7 +344,8 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a service whose redundancy the next checks will decide. A turn could not tell its loss from a takeover.
+    /// Returns a blocker while health checks have yet to show whether an affected service is redundant.
+    /// Until then, an outage caused by the turn would be indistinguishable from a failover.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let planned = &waiter.planned;
         let is_undecided = |instance: &ServiceInstance| {
@@ -364,7 +369,7 @@ impl<'a> Safety<'a> {
         &self,
         planned: &Disruption<'a>,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> {
-        // Do not protect what the host's own turn or drain has withdrawn, because only finishing that brings it back.
+        // Skip instances that the host's own turn or drain has withdrawn, because they return only once the host proceeds.
         let is_out = self.state.is_drained(planned.host)
             || planned
                 .hook
@@ -378,7 +383,7 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns the key of a healthy instance that can take the traffic of one that a disruption takes down.
+    /// Returns the key of a healthy instance that can take over the traffic of instance `key` during `planned`.
     pub(super) fn find_substitute(
         &self,
         planned: &Disruption<'a>,
@@ -418,7 +423,8 @@ impl<'a> Safety<'a> {
         announced.iter().find(is_substitute).cloned()
     }
 
-    /// Returns whether a key has the name of a new host that is in its first run, and whose report does not show that key yet.
+    /// Returns whether `key` is named after another host that is running a hook for the first time and has not yet
+    /// reported the key.
     fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
         key.split('/')
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
@@ -428,7 +434,7 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns whether a new host is running a command that affects an instance, or is about to repeat it. It needs no turn for that.
+    /// Returns whether a new hook that affects `peer` is in its first run, or about to retry it. Such a run holds no turn.
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);
@@ -440,7 +446,8 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Returns whether a disruption keeps a peer from standing in, even while the peer is announced.
+    /// Returns whether `disruption` makes `peer` unfit to take over traffic during `planned`, even if `peer` is still
+    /// announced.
     fn takes_out(
         &self,
         disruption: &Disruption<'a>,
@@ -451,8 +458,9 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Let a host that waits for a turn stand in for one that must be repaired too, because otherwise neither could begin.
-        // Of those two, a broken one goes first, because it may repeat its rollback at any time.
+        // Accept a peer that is itself waiting for a turn if this host needs repair too, because otherwise they would
+        // deadlock.
+        // A broken host goes first, because it may repeat its rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -477,7 +485,7 @@ impl<'a> Safety<'a> {
             && disruption.affects(peer.key, peer.instance)
     }
 
-    /// Lists the instances of a service on other hosts, as far as they may delay this disruption.
+    /// Lists the instances of `service` on other hosts. Unauthenticated instances count only within the same rollout.
     fn list_peers(
         &self,
         planned: &Disruption<'a>,
@@ -499,7 +507,7 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns a holder of the waiter's rollout, if all turns are taken or the change is untried.
+/// Returns a blocker if all turns of the waiter's rollout are taken, or if a canary is still trying the change.
 fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blocker> {
     let planned = &waiter.planned;
     let Hook {
@@ -511,7 +519,7 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         return None;
     }
 
-    // A host that is down waits only for turns that run, because the other holders may be waiting for its recovery.
+    // If this host is down, count only running turns, because the other turn holders may be waiting for it to recover.
     let mut holders = others
         .iter()
         .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())

@@ -1,5 +1,5 @@
-//! Carries out what a [`Turn`] decides: the withdrawal before the files are replaced, and the command, `verify`, the hold and
-//! the return after that.
+//! Executes the actions of a [`Turn`]. It withdraws the services before the files are replaced. Afterwards it runs the
+//! command and `verify`, and waits until the services are healthy and announced again.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,7 +33,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts to lock out the commands of other rollouts.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The length from which a wait is logged. Every turn waits for its followers briefly.
+/// The shortest wait that is logged. Brief waits are part of every turn.
 const NOTABLE_DELAY: Duration = Duration::from_secs(2);
 
 /// The conditions of one change or rollback.
@@ -44,17 +44,17 @@ pub(super) struct TrialTerms {
     pub(super) hold: Duration,
     /// Whether the commands of other rollouts must not run at the same time.
     pub(super) is_exclusive: bool,
-    /// The renderings, and the digest of the present one. Another one ends a `verify` that has not passed.
+    /// The channel of renderings, and the digest of the current rendering. A newer rendering aborts a pending `verify`.
     pub(super) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
-    /// The terms from the cluster. They are empty below cluster version 6.
+    /// The conditions under which the cluster granted the turn. Empty below cluster version 6.
     pub(super) granted: TurnTerms,
     /// The state that last succeeded on the whole rollout.
     pub(super) proven: Option<String>,
-    /// Whether the rollback follows a failed change, which has chosen the earlier files to return to.
+    /// Whether this rollback undoes a failed change, and may therefore restore the files that passed on the whole rollout.
     pub(super) undoes_change: bool,
     /// Whether `verify` is known to fail with the last good files, so that it cannot confirm a rollback.
     pub(super) skips_verify: bool,
-    /// The step that asks for the turn again.
+    /// The rollout group, and the request that confirms that this host still holds the turn.
     pub(super) confirmation: Option<(Group, Request)>,
 }
 
@@ -105,7 +105,7 @@ impl Activation {
             return;
         }
 
-        // Keys that are set back render the files that a rollback is verifying.
+        // Ignore a rendering that matches the disk, because reverted keys render the files that a rollback is verifying.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -164,15 +164,15 @@ impl Attempt {
         activation.observer.note_units().await;
 
         match Box::pin(self.drive(activation)).await {
-            // A failure says nothing about the files while the host may be shutting its services down.
+            // Report an interruption instead of a failure, because the host may be shutting its services down.
             Err(_) if self.is_stopping() && self.plan.is_guarded() => Err(ApplyError::Interrupted),
             result => result,
         }
     }
 
-    /// Runs `verify` once, and returns whether it passes; none without one, or if it takes too long.
+    /// Runs `verify` once, and returns whether it passes. Returns `None` if there is no `verify`, or it times out or is stopped.
     pub(super) async fn probe_service(&self) -> Option<bool> {
-        // A new version of the hook cannot judge the files of the previous one.
+        // Use the previous hook version's `verify` while its files are in place, because the new `verify` may not fit them.
         let previous = self.plan.find_previous(&self.record);
         let mut spec = match previous {
             Some(previous) if !self.record.is_command_pending => previous.verify.clone()?,
@@ -308,11 +308,12 @@ impl Attempt {
             return;
         }
 
-        // A run that the deadline has cut short says less than the one before it.
+        // Prefer an earlier failure to a timeout, because its output is more informative.
         if activation.failure.is_none() || !matches!(outcome, Outcome::TimedOut(_)) {
             activation.failure = Some((outcome, self.output.take()));
         }
-        // One failure ends the hold, so rule out an outage that has only just begun.
+
+        // Probe the cluster, so that an outage that has just begun is not mistaken for a failure of the service.
         if activation.turn.phase() == TurnPhase::Returning {
             activation.observer.probe_cluster().await;
         }
@@ -368,7 +369,7 @@ impl Attempt {
         }
     }
 
-    /// Waits for the commands of other rollouts. The cluster does not order those that need no turn.
+    /// Takes the host-wide lock for rollout commands. The cluster does not serialize commands that run without a turn.
     async fn lock_commands(&self) -> Result<Option<Lock>, ApplyError> {
         loop {
             match Lock::take(&self.plan.state.with_file_name(".commands")) {
@@ -376,7 +377,7 @@ impl Attempt {
                     return Err(ApplyError::Interrupted);
                 }
                 Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
-                // A full disk must not prevent a rollback.
+                // Continue without the lock after other errors, because a full disk must not prevent a rollback.
                 taken => return Ok(taken.ok()),
             }
         }

@@ -1,4 +1,4 @@
-//! Bringing a host in line with what was rendered: check all files, replace them, run the command once.
+//! Applies a rendering to the host: checks all files, replaces them, and runs the command once.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,7 +34,7 @@ pub(super) struct Attempt {
     pub(super) file: Arc<RecordFile>,
     /// The content of the state file.
     pub(super) record: RenderRecord,
-    /// Variables for each command.
+    /// The environment variables that every command receives.
     pub(super) context: Vec<(&'static str, String)>,
     pub(super) stage: watch::Receiver<Stage>,
     pub(super) print: PrintLine,
@@ -45,7 +45,7 @@ pub(super) struct Attempt {
     pub(super) recovery: TrialRecovery,
 }
 
-/// The state that avoids a needless restart or a failed rollback.
+/// In-memory state that is kept between attempts, so that a rollback can succeed and does not restart a service needlessly.
 #[derive(Default)]
 pub(super) struct TrialRecovery {
     /// The files that have passed, until they are saved as the last good ones.
@@ -66,21 +66,22 @@ pub(super) struct Withheld {
     pub(super) selection: Selection,
 }
 
-/// A state whose new files are written and checked.
+/// A pending change whose new files are written and checked.
 pub(super) struct Change {
     index: u64,
-    /// The digests of the listing, and of each file.
+    /// The digest of the key listing.
     tree: String,
+    /// The digest of each rendered file, by destination.
     pub(super) digests: BTreeMap<PathBuf, String>,
     is_partial: bool,
     /// Whether the keys of a hook without templates have changed.
-    by_tree: bool,
+    has_key_changes: bool,
     pub(super) new: Vec<NewFile>,
     /// A line for each file whose content changes.
     lines: Vec<String>,
     /// Whether the command runs even if nothing differs.
     pub(super) is_forced: bool,
-    /// The files that another program has edited and that `drift: report` leaves, as they were rendered.
+    /// The renderings of externally edited files, which `drift: report` does not overwrite.
     pub(super) edited: Vec<Rendered>,
     /// The new files, once they are in place and have passed the hook's check.
     pub(super) installed: Option<UncheckedFiles>,
@@ -103,7 +104,7 @@ impl Change {
     }
 
     pub(super) fn needs_command(&self) -> bool {
-        self.is_forced || self.by_tree || !self.lines.is_empty()
+        self.is_forced || self.has_key_changes || !self.lines.is_empty()
     }
 }
 
@@ -114,25 +115,25 @@ pub(super) enum ApplyError {
     Prepare(Arc<PrepareError>),
     #[error("{0}")]
     Write(WriteError),
-    /// The hook may not have found the keys that are meant, for this reason.
+    /// The files were left unchanged, because keys seem to be missing. Contains the reason.
     #[error("nothing was changed: {0}")]
     Held(String),
     /// The state file cannot be written.
     #[error("cannot write the state file {0}: {1}")]
     Record(PathBuf, std::io::Error),
-    /// The check of a file, by its path, refused the new one.
+    /// A template's check rejected the new file for this path.
     #[error("the check of the new {0} {1}; no file was replaced")]
     Check(String, Outcome),
     /// The hook's check refused the new files.
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
-    /// The command, by its name.
+    /// The named command failed.
     #[error("{0} {1}")]
     Command(String, Outcome),
-    /// The time in which `verify` did not pass, and its last result.
+    /// `verify` did not pass within this timeout. Contains its last outcome.
     #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
     Verify(Duration, Outcome),
-    /// The seconds for which `verify` had passed, and its result then.
+    /// `verify` failed after it had passed for this many seconds.
     #[error("verify passed for only {0} s: then it {1}")]
     Relapse(u64, Outcome),
     #[error("{0}")]
@@ -151,7 +152,7 @@ pub(super) enum ApplyError {
 }
 
 impl ApplyError {
-    /// The error in a few words, for a status line.
+    /// Returns the error in a few words, for a status line.
     pub(super) fn summary(&self) -> String {
         match self {
             Self::Prepare(error) if matches!(**error, PrepareError::Claim(_)) => error.to_string(),
@@ -193,6 +194,7 @@ impl ApplyError {
             Self::Return(_) => ("return", false),
             Self::Postponed(_) => ("withdraw", false),
         };
+
         if !has_output {
             output.take();
             output.push(self.to_string().as_bytes());
@@ -206,7 +208,7 @@ impl ApplyError {
             || matches!(self, Self::Write(error) if error.is_disk_full())
     }
 
-    /// Whether a command was terminated because the process is stopping.
+    /// Returns whether a command was terminated because the process is stopping.
     pub(super) fn is_shutdown(&self) -> bool {
         matches!(
             self,
@@ -217,7 +219,7 @@ impl ApplyError {
         )
     }
 
-    /// The exit code for a hook that it stops.
+    /// Returns the exit code of a hook that ends with this error.
     pub(super) fn code(&self) -> u8 {
         match self {
             Self::Check(_, outcome)
@@ -249,8 +251,9 @@ impl Attempt {
             is_partial,
             ..
         } = prepared;
+
         let files = files.map_err(ApplyError::Prepare)?;
-        let by_tree = files.is_empty() && tree != self.record.tree;
+        let has_key_changes = files.is_empty() && tree != self.record.tree;
         let digests = files.iter().map(|file| {
             let content = digest([file.content.as_bytes()]);
             (file.dest.clone(), content)
@@ -266,13 +269,16 @@ impl Attempt {
             .iter()
             .filter(|(_, difference)| *difference == Difference::Content);
         let changed: Vec<&Path> = changed.map(|(file, _)| &*file.dest).collect();
-        if is_partial && self.record.was_whole && (by_tree || !changed.is_empty()) {
+
+        let has_lost_access = is_partial && self.record.was_whole;
+        if has_lost_access && (has_key_changes || !changed.is_empty()) {
             return Err(ApplyError::Held(format!(
                 "the user may read only a part of the keys that the hook last acted on; grant the permission again, or, to go \
                  on with that part, remove {} and restart the hook",
                 self.plan.state.display()
             )));
         }
+
         if is_missing {
             self.protect_foreign(&changed).await?;
         }
@@ -292,7 +298,7 @@ impl Attempt {
             tree,
             is_forced: false,
             is_partial,
-            by_tree,
+            has_key_changes,
             digests,
             new,
             edited,
@@ -317,7 +323,7 @@ impl Attempt {
 
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // No file has changed for good, so nothing is to be rolled back.
+        // Restore the record after an error, because no file has been committed and no rollback is needed.
         let new = new.inspect_err(|_| self.record = before)?;
 
         match change.installed.take() {
@@ -328,6 +334,7 @@ impl Attempt {
             }
             None => in_thread(move || replace_all(&new)).await?,
         }
+
         self.written = std::mem::take(&mut change.lines);
         self.record.files = std::mem::take(&mut change.digests);
         Ok(())
@@ -381,14 +388,14 @@ impl Attempt {
         let (new, saved) = tokio::join!(writing, self.save());
         if new.is_err() && saved.is_ok() {
             self.record = before;
-            // If this fails too, the command only runs once more than it has to.
+            // Ignore an error, because it only causes one extra run of the command.
             let _ = self.save().await;
         }
         let new = new?;
         saved.map(|()| new)
     }
 
-    /// Records that the host has the state.
+    /// Records the change as applied, once its files are durable.
     pub(super) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
 
@@ -399,23 +406,26 @@ impl Attempt {
         self.record.cluster = cluster
             .map(|(_, id)| id.clone())
             .filter(|id| !id.is_empty());
-        (self.record.index, self.record.tree) = (change.index, change.tree);
+
+        self.record.index = change.index;
+        self.record.tree = change.tree;
         self.record.was_whole = !change.is_partial;
         self.record.hook.clone_from(&self.plan.hook.source);
         self.record.end_command();
         self.save().await
     }
 
-    /// Keeps each backup whose file was replaced since the command last succeeded.
+    /// Skips the backup of each file that was replaced since the command last succeeded, to preserve its working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // An earlier release has saved this record, just before it replaced the files.
+            // Fill in `working` from `files`, because an earlier release saved this record just before it replaced the files.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
                 self.record.working.insert(dest.clone(), before);
             }
         }
+
         for file in new {
             let found = file
                 .old_digest
@@ -426,7 +436,7 @@ impl Attempt {
         }
     }
 
-    /// Fails if a hook without keys would replace a file that it has not written, while keys that it may have meant exist.
+    /// Fails if a hook that found no keys would overwrite another program's file, while its keys may be in the other keyspace.
     async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
@@ -435,6 +445,7 @@ impl Attempt {
         let Some(dest) = changed.iter().find(is_foreign) else {
             return Ok(());
         };
+
         let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
             Ok(None) => return Ok(()),
             Ok(Some(warning)) => warning,
@@ -467,7 +478,8 @@ impl Attempt {
     }
 
     pub(super) async fn save(&self) -> Result<(), ApplyError> {
-        let (file, record) = (Arc::clone(&self.file), self.record.clone());
+        let file = Arc::clone(&self.file);
+        let record = self.record.clone();
         let saving = tokio::task::spawn_blocking(move || file.save(&record));
         match saving.await {
             Ok(saved) => saved.map_err(|error| ApplyError::Record(self.plan.state.clone(), error)),
@@ -476,7 +488,7 @@ impl Attempt {
     }
 }
 
-/// Returns whether syncs run side by side. They keep their order for a hook that may have to undo its change.
+/// Returns whether disk syncs may run concurrently. They stay sequential for a hook that may have to undo its change.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
     // Each file takes up to three more descriptors.
     const FILES_MAX: usize = 8;
@@ -484,12 +496,12 @@ fn overlaps_disk_work(plan: &StatePlan) -> bool {
     !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
 }
 
-/// The files that differ, and a new file for each.
+/// The rendered files that differ from the disk, and their temporary replacements.
 #[derive(Default)]
 struct Differing {
     files: Vec<(Rendered, Difference)>,
     new: Vec<NewFile>,
-    /// The files that differ, but that `drift: report` leaves.
+    /// The externally edited files, which `drift: report` does not overwrite.
     edited: Vec<Rendered>,
 }
 
@@ -498,11 +510,11 @@ fn write_new(
     record: &RenderRecord,
     files: Vec<Rendered>,
 ) -> Result<Differing, WriteError> {
-    // An earlier attempt may have failed to restore them.
+    // Restore the old files first, in case an earlier attempt failed to do so.
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // A check may execute a new file, which must be closed for that.
+    // Sync and close the new files at once if there are checks, because a file that is open for writing cannot be executed.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 
@@ -528,7 +540,7 @@ fn write_new(
     Ok(differing)
 }
 
-/// Do work that blocks on the disk.
+/// Runs disk I/O on a blocking thread.
 pub(super) async fn in_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, WriteError> + Send + 'static,
 ) -> Result<T, ApplyError> {

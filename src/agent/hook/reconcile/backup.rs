@@ -1,4 +1,4 @@
-//! The previous version of each rendered file, in the state directory: beside the file, a service would load it too.
+//! Backups of rendered files. They are kept in the state directory, because a service might load a backup beside its file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -17,7 +17,7 @@ use crate::host::atomic_file;
 /// The prefix of the backups that releases up to 0.2.0 kept beside the files.
 const OLD: &str = ".etcd-old-";
 
-/// Returns the path of a file's backup. None if that would copy the file from memory to a disk: it may hold a secret.
+/// Returns the path of a file's backup, or `None` if a backup would copy a possible secret from a tmpfs to a disk.
 pub(super) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     let directory = plan.state.with_file_name("backups");
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
@@ -35,17 +35,20 @@ pub(super) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<(
     let Some(path) = locate(plan, dest) else {
         return Ok(());
     };
+
     let write = || {
-        // Only its own directory may have kept other users from the file.
+        // Use 0700, because the original may rely on its directory's permissions.
         let directory = path.parent().unwrap_or(&path);
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(directory)?;
+
         let temporary = atomic_file::reserve(output::to_temporary(&path, NEW))?;
         output::copy(source, &temporary)?;
         atomic_file::commit(&temporary, &path)
     };
+
     write().map_err(|error| {
         io::Error::new(
             error.kind(),
@@ -54,7 +57,7 @@ pub(super) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<(
     })
 }
 
-/// Clears the directories of a hook's files of what a crash or an earlier release has left. Returns lines for the log.
+/// Cleans up the files that a crash or an earlier release has left beside the hook's files. Returns lines for the log.
 pub(super) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<String> {
     let mut lines = Vec::new();
     match restore_old_files(plan) {
@@ -80,19 +83,23 @@ pub(super) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         .chain(record.files.keys())
         .filter_map(|dest| dest.parent())
         .collect();
-    // A service also loads the backup of a file that no hook renders any more.
+
+    // Scan whole directories, because a service may also load the backup of a file that no hook renders any more.
     for entry in directories
         .into_iter()
         .flat_map(fs::read_dir)
         .flatten()
         .flatten()
     {
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let name = name.to_str().and_then(|name| name.strip_prefix(OLD));
         let Some(name) = name.filter(|name| !["", ".", ".."].contains(name)) else {
             continue;
         };
-        let (dest, shown) = (path.with_file_name(name), path.display());
+
+        let dest = path.with_file_name(name);
+        let shown = path.display();
         lines.push(match (move_old(plan, &dest, &path), locate(plan, &dest)) {
             (Ok(()), Some(backup)) => format!("moved the backup {shown} to {}", backup.display()),
             (Ok(()), None) => format!("removed the backup {shown}"),

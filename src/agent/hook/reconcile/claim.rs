@@ -12,7 +12,7 @@ use crate::agent::hook::lock_file;
 /// A file that cannot be claimed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClaimError {
-    /// The file, and the other hook.
+    /// The file is already claimed by the named hook.
     #[error("{0} is also written by the hook {1}; give each hook a `dest` of its own")]
     Taken(PathBuf, String),
     #[error("cannot lock {0}: {1}")]
@@ -56,7 +56,7 @@ fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {
 
 fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {
     let mut file = lock_file::lock(path)?;
-    // The name is only for the message of another hook.
+    // Record the hook's name for other hooks to read. Ignore an error, because the lock holds without the name.
     let _ = file
         .set_len(0)
         .and_then(|()| file.write_all(hook.as_bytes()));

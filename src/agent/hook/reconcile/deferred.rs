@@ -1,4 +1,4 @@
-//! The disk work that the command of a hook without a guard need not wait for.
+//! Disk work that runs concurrently with the command, for hooks without `verify`, rollback or `rollout`.
 //!
 //! The record says that the command is pending before any file is renamed. So if a power failure undoes a rename, the next start
 //! writes the file again and runs the command.
@@ -13,7 +13,7 @@ use super::backup;
 use super::output::{NewFile, WriteError, rename_all, sync_each};
 use super::plan::StatePlan;
 
-/// The rest of a replacement of files. Dropping it does not cancel the syncs.
+/// The disk work that remains after the files are renamed. Dropping it does not cancel the syncs.
 pub(super) struct DeferredWork {
     /// The replaced files, which stay open because freeing their blocks can take as long as a sync.
     replaced: Vec<File>,

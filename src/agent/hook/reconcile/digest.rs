@@ -1,9 +1,9 @@
-//! Digests of keys and files: whether something is as it was.
+//! Digests for detecting changes to keys and files.
 
 use data_encoding::HEXLOWER;
 use ring::digest::{Context, SHA256};
 
-/// The SHA-256 of these parts, each with its length, in hexadecimal.
+/// Returns the hexadecimal SHA-256 of the parts, each prefixed with its length.
 pub(super) fn digest<'p>(parts: impl IntoIterator<Item = &'p [u8]>) -> String {
     let mut context = Context::new(&SHA256);
     for part in parts {

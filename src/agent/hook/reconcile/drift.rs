@@ -22,7 +22,7 @@ pub(super) struct DriftDetector {
     signature: Signature,
     /// The digests with which the files were compared.
     written: BTreeMap<PathBuf, String>,
-    /// The files that have existed, and whether they have had the template's `mode` and `owner`.
+    /// For each file that was seen to exist, whether it has had the template's `mode` and `owner`.
     seen: BTreeMap<PathBuf, bool>,
     /// Whether the last inspection has found drift that [`correct_attributes`] has yet to see.
     pub(super) needs_correction: bool,
@@ -41,7 +41,7 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // A rollback may restore an earlier `mode`, which is not the work of another program.
+        // Forget the attributes of rewritten files, so that a `mode` that a rollback restores does not count as drift.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -101,7 +101,7 @@ impl DriftDetector {
             return Some(Deviation::Content(content));
         }
 
-        // If the attributes have differed from the start, it may be the hook's file that was edited.
+        // Report attributes only if they matched before, because otherwise the hook file may have been edited instead.
         (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
     }
 
@@ -121,7 +121,7 @@ pub(super) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .is_ok_and(|found| found.is_file())
 }
 
-/// Gives the files that have drifted their `mode` and `owner` back. That needs no turn, so a halt leaves no secret readable.
+/// Restores the `mode` and `owner` of drifted files. This needs no turn, so a halted rollout leaves no secret readable.
 pub(super) fn correct_attributes(
     plan: &StatePlan,
     record: &RenderRecord,
@@ -140,7 +140,7 @@ pub(super) fn correct_attributes(
             continue;
         }
 
-        // A new `mode` or `owner` may be the very change that was rolled back.
+        // Skip a `mode` or `owner` that differs from the last good file's, because it may be the change that was rolled back.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -174,7 +174,7 @@ fn merge(
         // Keep the first time, because a failed check or a `chmod` also advances ctime.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // Such an edit was reverted, or replaced by a new result. The hook has repaired nothing.
+        // Forget the edit instead of marking it as restored: with `drift: report`, it was reverted or replaced by a new rendering.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         None => Some(ForeignChange {
             is_restored: true,

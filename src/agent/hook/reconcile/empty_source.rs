@@ -15,7 +15,7 @@ use crate::agent::hook::{PrintLine, status};
 /// The time after which an empty template counts as intended.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
-/// The interval at which the template is polled. New content counts as complete when it has not changed for as long.
+/// The interval at which the template is polled. New content counts as complete after one interval without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits if a rendering would empty a file because its template has just been truncated. Returns whether to render again.
@@ -49,7 +49,7 @@ pub(super) async fn wait_for_sources(
             return true;
         }
 
-        // The template may have been empty when it was read, and have been written since.
+        // Render again if a source has changed, because the template may have been empty only while it was read.
         if plan.has_other_sources(&prepared.signature) {
             return true;
         }
@@ -70,7 +70,7 @@ async fn wait_until_settled(source: &Path) {
     }
 }
 
-/// Returns whether a file was truncated recently. Its ctime also tells that to a hook that has started since.
+/// Returns whether a file was truncated recently. It uses ctime, so it also works if the hook started after the truncation.
 fn is_newly_empty(source: &Path) -> bool {
     source.metadata().is_ok_and(|found| {
         let age = status::now().abs_diff(found.ctime().cast_unsigned());

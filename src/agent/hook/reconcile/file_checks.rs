@@ -1,4 +1,4 @@
-//! The checks of new files: that of each template before its file is in place, and that of the hook with all files in place.
+//! Checks new files. A template's check runs before its file is installed, and the hook's check runs with all files in place.
 
 use std::ffi::OsString;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::unchecked::UncheckedFiles;
 use crate::agent::hook::event::state::{Lock, StateError};
 use crate::agent::hook::shutdown::Stage;
 
-/// The longest wait for another hook of the same service. That hook may in turn be waiting for this one, as a follower.
+/// The longest wait for another hook of the same service. It prevents a deadlock if that hook is waiting for this hook.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The pause between two attempts to take the lock.
@@ -79,7 +79,7 @@ impl Attempt {
 
         match &change.installed {
             Some(installed) if installed.is_intact() => return Ok(()),
-            // The running service may have saved its old settings during the withdrawal.
+            // Postpone if a checked file has changed, because the running service may have saved its old settings over it.
             Some(_) => {
                 let reason = "another program has changed a new file after its check";
                 return Err(ApplyError::Postponed(reason.to_owned()));

@@ -1,7 +1,7 @@
-//! The filters and tests of templates. Pure.
+//! The filters and tests of templates. This module does no I/O.
 //!
-//! The engine's filters take a missing value for an empty one and spell booleans as Python does, and they cannot be
-//! wrapped under their own names. So each has a checked twin, which `source` substitutes for it.
+//! MiniJinja's filters treat a missing value as empty and spell booleans as Python does, and they cannot be wrapped under
+//! their own names. So each has a checked wrapper under another name, which `source` substitutes in the template.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,7 +16,7 @@ use super::{ansible, quote, trace};
 
 pub(super) use super::text::{CHECKED, OPERAND};
 
-/// The function for the subject of a slice.
+/// The name of the template function that checks that a sliced value is defined.
 pub(super) const DEFINED: &str = "__defined";
 
 /// The function that records whether a loop broke at its first item, and returns the previous record.
@@ -34,7 +34,8 @@ const OF_TEXT: &[&str] = &[
 #[rustfmt::skip]
 const OF_ITEMS: &[&str] = &["join", "max", "min", "pprint", "sum", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "tojson"];
 
-/// All others, except `default`. A missing item of their input is passed on, so that `select` can drop it.
+/// Filters that only need a defined input. Undefined items of the input are passed on, so that `select` can drop them.
+/// `default` is in no list, because it accepts an undefined input.
 #[rustfmt::skip]
 const OF_VALUE: &[&str] = &[
     "abs", "attr", "batch", "bool", "chain", "count", "dictsort", "filesizeformat", "first", "float", "groupby", "int",
@@ -46,7 +47,7 @@ fn checked_names() -> impl Iterator<Item = &'static str> {
     [OF_TEXT, OF_ITEMS, OF_VALUE].into_iter().flatten().copied()
 }
 
-/// Whether a filter has a checked twin.
+/// Returns whether a filter has a wrapper that checks its arguments.
 pub(super) fn is_checked(name: &str) -> bool {
     checked_names().any(|known| known == name)
 }
@@ -58,6 +59,7 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     add_conversions(engine);
     add_quoting(engine);
     ansible::add(engine);
+
     engine.add_filter(OPERAND, as_text);
     engine.add_function(DEFINED, |state: &mut State, value: Value| {
         check_text(&value)?;
@@ -66,24 +68,25 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     engine.add_function(BROKE, |state: &mut State, value: Value| {
         state.set_temp(BROKE, value)
     });
+
     for name in checked_names() {
-        let twin = move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
+        let wrapper = move |state: &mut State, arguments: Rest<ValueOrKwargs>| {
             let arguments = arguments.into_values();
             let input = arguments.first().cloned();
             let result = apply_checked(state, name, arguments)
                 .inspect_err(|_| trace::blame(input.as_ref()))?;
             check_text(&result).map(|()| result)
         };
-        engine.add_filter(format!("{CHECKED}{name}"), twin);
+        engine.add_filter(format!("{CHECKED}{name}"), wrapper);
     }
 }
 
 fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Result<Value, Error> {
     for (index, argument) in arguments.iter_mut().enumerate() {
-        if OF_TEXT.contains(&name) && index == 0
+        let is_text = OF_TEXT.contains(&name) && index == 0
             || name == "format"
-            || name == "replace" && index < 3
-        {
+            || name == "replace" && index < 3;
+        if is_text {
             *argument = as_text(state, argument)?;
         } else if argument.is_kwargs() || OF_ITEMS.contains(&name) {
             check_complete(state, argument, 0)?;
@@ -113,9 +116,9 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
                     "break_on_hyphens",
                 ],
             )?;
-            let is_own = is_printable(input) && !options.has("wrapstring");
+            let has_safe_breaks = is_printable(input) && !options.has("wrapstring");
             let lines = state.apply_filter(name, &[input.to_string().into(), options.into()])?;
-            Ok(if is_own {
+            Ok(if has_safe_breaks {
                 Value::from_safe_string(lines.to_string())
             } else {
                 lines
@@ -148,10 +151,12 @@ fn join(state: &mut State, input: &Value, options: &Kwargs) -> Result<Value, Err
         let by = Kwargs::from_iter([("attribute", attribute)]);
         items = state.apply_filter("map", &[items, by.into()])?;
     }
+
     let separator = options
         .get::<Option<Value>>("d")?
         .unwrap_or_else(|| Value::from(""));
     options.assert_all_used()?;
+
     let items = as_texts(state, &items)?;
     state.apply_filter("join", &[items, separator])
 }
@@ -175,6 +180,7 @@ fn call_method(
         _ => check_complete(state, argument, 0).map(|()| argument.clone()),
     });
     let arguments = arguments.collect::<Result<Vec<_>, _>>()?;
+
     check_text(value)?;
     minijinja_contrib::pycompat::unknown_method_callback(state, value, name, &arguments)
 }
@@ -247,13 +253,14 @@ fn add_quoting(engine: &mut Environment<'static>) {
     for name in ["e", "escape", "forceescape"] {
         engine.add_filter(name, escape);
     }
+
     let is = |check: fn(&str) -> bool| move |value: &Value| value.as_str().is_some_and(check);
     engine.add_test("address", is(quote::is_address));
     engine.add_test("host", is(quote::is_host));
     engine.add_test("name", is(quote::is_name));
 }
 
-/// Escapes for HTML, also a safe value: that only allows line breaks, which still need it.
+/// Escapes a value for HTML. Safe values are escaped too, because `safe` here only permits line breaks.
 fn escape(value: &Value) -> Value {
     let text = quote::escape_html(&value.to_string());
     if value.is_safe() || find_control(&text).is_none() {

@@ -1,4 +1,4 @@
-//! The task of a feed: it lists the keys once, follows their events, and hands out whole states of the store.
+//! The task behind a feed. It lists the keys once, follows their events, and serves consistent snapshots to hooks.
 //!
 //! After an interruption the watches resume. The keys are listed again only if the rights or the store may have changed.
 
@@ -42,7 +42,7 @@ pub(super) struct FeedState {
     pub(super) version: u64,
     /// The index up to which changes are known.
     pub(super) index: u64,
-    /// The index of the last event that arrived after a listing with its change. It does not count in `version`.
+    /// The index of the last event whose change a listing had already included. Such an event does not advance `version`.
     pub(super) overtaken: u64,
     /// The index at which the present watch began.
     pub(super) start: u64,
@@ -63,7 +63,7 @@ pub(super) struct FeedState {
 /// The task of a feed.
 pub(super) struct Follower {
     client: Arc<Client>,
-    /// At least one; they differ only in their keys.
+    /// The watched subjects. There is at least one, and they differ only in their keys.
     subjects: Vec<Subject>,
     state: watch::Sender<FeedState>,
     queue: mpsc::Receiver<TreeRequest>,
@@ -74,8 +74,9 @@ pub(super) struct Follower {
     /// The index at which the feed last became live.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The next time to ask whether the barrier is reached, and the deadline for reaching it.
+    /// The next time to ask the member whether the watches have reached the barrier.
     probe_at: Instant,
+    /// The deadline for reaching the barrier, after which the keys are listed instead.
     settle_by: Instant,
     list_at: Instant,
 }
@@ -85,7 +86,7 @@ pub(super) struct Follower {
 enum Phase {
     /// Events cannot bring the keys up to date.
     NeedsListing,
-    /// The keys lack the events of an interruption. No hook gets them, because it would apply a state of the past.
+    /// The events that were missed during an interruption are still arriving. No hook is served, because the keys are stale.
     CatchingUp,
     Live,
 }
@@ -148,7 +149,7 @@ impl Follower {
         }
     }
 
-    /// Follows the watches from the current index. Returns `Ok` if the store is another one, or a watch needs another range.
+    /// Follows the watches from the current index. Returns `Ok` to restart them if the store was replaced or their range changed.
     async fn follow(&mut self) -> Result<(), Box<KeyReadError>> {
         let start = |subject| Watch::from_now(&self.client, subject);
         let mut watches: Vec<Watch> = self.subjects.iter().map(start).collect();
@@ -166,7 +167,7 @@ impl Follower {
                         return Ok(());
                     }
                 }
-                // A request during a barrier may be for a later state.
+                // Accept no request while a barrier is set, because the request may need a later state than the barrier's.
                 Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
                 () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
                 () = sleep_until(self.list_at), if is_live && is_v2 => self.relist(0).await?,
@@ -219,12 +220,12 @@ impl Follower {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Returns false for the children of a v2 directory, which a listing has, but only a recursive watch reports.
+    /// Returns whether the watch reports changes to every listed key. A non-recursive v2 watch omits a directory's children.
     fn has_all_events(&self) -> bool {
         self.subjects[0].recursive || self.subjects[0].api == Api::V3
     }
 
-    /// Stops serving hooks. A listing that is due stays due.
+    /// Stops serving hooks, and enters `phase` unless a listing is already needed.
     fn interrupt(&mut self, phase: Phase) {
         if self.phase != Phase::NeedsListing {
             self.phase = phase;
@@ -290,7 +291,7 @@ impl Follower {
             return;
         }
 
-        // The events of a large change keep arriving after the listing that has them all.
+        // Skip events that the last listing already includes. After a large change, they keep arriving for a while.
         let index = changes.last_index();
         if index <= self.replica.parts[at].tree.index {
             return self.note_overtaken(index);
@@ -333,7 +334,7 @@ impl Follower {
         });
     }
 
-    /// Serves a request and those behind it, or sets the barrier at which they will be served.
+    /// Serves this request and all queued requests, or sets the barrier at which they will be served.
     async fn accept(&mut self, request: TreeRequest) -> Result<(), Box<KeyReadError>> {
         self.waiting.push(request);
         while let Ok(request) = self.queue.try_recv() {
@@ -342,7 +343,7 @@ impl Follower {
 
         let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
         if is_linearizable || !self.has_all_events() {
-            // Other hooks may have this tree, and the events that the listing overtakes are skipped.
+            // Compare the keys before and after the listing, because other hooks get no events for the changes that it includes.
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
@@ -355,7 +356,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Sets a barrier at `at_least` or later, and asks whether it is reached. Lists the keys if the member shows none.
+    /// Sets a barrier at `at_least` or later, and asks whether it is reached. Lists the keys if no barrier index is available.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -370,7 +371,7 @@ impl Follower {
         }
     }
 
-    /// Returns an index between two transactions. In v3, each revision is one.
+    /// Returns an index of `at_least` or more that does not split a transaction. In v3, every revision qualifies.
     async fn find_barrier(&self, at_least: u64) -> Option<u64> {
         if self.subjects[0].api == Api::V3 {
             return Some(at_least);
@@ -381,11 +382,11 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Other servers lose events, and cannot be probed.
+        // Trust only oxetcd, because other servers may lose events and cannot be probed.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
-    /// Asks for each part below the barrier whether it has further events up to there.
+    /// Asks the member, for each watch that is behind the barrier, whether events up to the barrier are still outstanding.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());
@@ -437,7 +438,7 @@ impl Follower {
             return;
         };
 
-        // A state has the index of its last change. After an interruption it has that of the store, as a listing does.
+        // Label the snapshot with the index of its last change. After an interruption, use the store's index, as a listing does.
         let is_live = self.phase == Phase::Live;
         let index = if is_live {
             self.replica.index()
@@ -460,7 +461,7 @@ impl Follower {
             return;
         };
         for request in self.waiting.drain(..) {
-            // The hook may have stopped.
+            // Ignore an error, because the hook may have stopped.
             let _ = request.response.send(Arc::clone(&tree));
         }
     }

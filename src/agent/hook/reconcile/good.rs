@@ -1,6 +1,6 @@
 //! The last good files of a hook with `on-failure: rollback`: one JSON file, `NAME.good`, beside its state file.
 //!
-//! The backups do not serve: they may have the changes of other programs, and are not replaced as a set.
+//! Backups cannot serve this purpose: they may contain edits by other programs, and are not replaced as a set.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,7 +22,7 @@ use super::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use crate::host::extended_attributes::ExtendedAttributes;
 
-/// The number of the format.
+/// The version of the `NAME.good` file format.
 const FORMAT: u32 = 1;
 
 /// The files of a hook at one time, by path.
@@ -45,7 +45,7 @@ enum Entry {
         mode: u32,
         user: u32,
         group: u32,
-        /// None from 0.2.0, which also ignores it.
+        /// The extended attributes. Release 0.2.0 neither writes nor reads this field.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         extended: Option<StoredAttributes>,
     },
@@ -59,7 +59,7 @@ struct StoredAttributes {
 }
 
 impl FileSet {
-    /// Reads the files of a hook as they are.
+    /// Reads the hook's current files from disk.
     pub(super) fn capture(plan: &StatePlan) -> Result<Self, WriteError> {
         let mut set = Self::default();
         set.complete(plan, &RenderRecord::default())?;
@@ -75,10 +75,12 @@ impl FileSet {
             Err(error) => Err(error),
         }
         .map_err(|error| WriteError::reading(&path, error))?;
+
         set.files
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
-        // Later files may have passed while the disk was too full to keep them.
+
+        // Prefer the current files if they match the record: they may have passed while the disk was too full to save them.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -111,12 +113,12 @@ impl FileSet {
         write().map_err(|error| WriteError::new(&path, error))
     }
 
-    /// Adds the files that it lacks, as they are. For one whose command has yet to succeed, it takes the backup.
+    /// Adds the plan's files that this set lacks, from disk. Uses the backup of a replaced file whose command is still pending.
     fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
         self.format = FORMAT;
         for file in &plan.files {
             if let Some(good) = self.files.get_mut(&file.dest) {
-                // A rollback must not undo a `chmod` or `setfacl` since the file has passed.
+                // Adopt the current attributes, so that a rollback does not undo a later `chmod` or `setfacl`.
                 if !record.is_command_pending
                     && let Ok(found) = Entry::read(&file.dest)
                     && found.has_content_of(good)
@@ -125,6 +127,7 @@ impl FileSet {
                 }
                 continue;
             }
+
             let mut entry = Entry::read(&file.dest)?;
             let working = record.working.get(&file.dest);
             if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
@@ -167,7 +170,7 @@ impl FileSet {
             .collect()
     }
 
-    /// Makes these files, which a `state` of the keys has rendered, the successor of the `previous` good ones.
+    /// Inherits the history of the `previous` good files, and records that these files were rendered from `state`.
     pub(super) fn follow(&mut self, previous: Self, state: &str) {
         let replaced = previous.to_contents();
         self.lineage = previous.lineage;
@@ -177,7 +180,7 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Keeps the earlier files only if they have the `proven` state, and are a way back from the `wanted` digests.
+    /// Keeps the earlier files only if they were rendered from the `proven` state and differ from the `wanted` digests.
     pub(super) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self
@@ -189,7 +192,7 @@ impl FileSet {
         }
     }
 
-    /// Returns the earlier files with the present modes and owners. There are none if the hook has had other files since.
+    /// Returns the earlier contents with the current modes and owners, or `None` if none are kept or the paths have changed.
     pub(super) fn into_earlier(mut self) -> Option<Self> {
         let (lineage, mut contents) = self.lineage.into_earlier()?;
         self.lineage = lineage;
@@ -237,7 +240,7 @@ impl FileSet {
         files.all(|(dest, entry)| digests.get(dest).is_some_and(|digest| entry.has(digest)))
     }
 
-    /// Returns whether each of its files has the same content in `other`.
+    /// Returns whether each file of this set has the same content in `other`.
     pub(super) fn is_within(&self, other: &Self) -> bool {
         self.files.iter().all(|(dest, entry)| {
             let found = other.files.get(dest);
@@ -278,6 +281,7 @@ impl Entry {
                 "it is too large to keep for a rollback; move it away",
             ));
         }
+
         Ok(Self::File {
             base64: STANDARD.encode(output::read_file(&path)?),
             mode: found.mode() & MODE_BITS,
@@ -291,6 +295,7 @@ impl Entry {
     fn write(&self, dest: &Path) -> io::Result<()> {
         let path = output::open(dest)?.ok_or_else(|| output::missing_directory(dest))?;
         let new = atomic_file::reserve(output::to_temporary(&path, NEW))?;
+
         match self {
             Self::Absent => atomic_file::remove_if_exists(&path)?,
             Self::Link(target) => {
@@ -307,7 +312,8 @@ impl Entry {
                 let content = STANDARD
                     .decode(base64.as_bytes())
                     .map_err(io::Error::other)?;
-                let (user, group) = (Some(*user), Some(*group));
+                let user = Some(*user);
+                let group = Some(*group);
                 let attributes = Attributes {
                     mode: *mode,
                     owner: Owner { user, group },
@@ -319,9 +325,10 @@ impl Entry {
                         Some(ExtendedAttributes { values, flags })
                     }
                 };
+
                 match atomic_file::create_with(&new, &content[..], attributes, extended.as_ref()) {
                     Ok(_) => output::install(&new, &path)?,
-                    // The bad file has the only blocks left. A rollback that is cut short is repeated.
+                    // On a full disk, overwrite the bad file to reuse its blocks. An interrupted rollback is repeated.
                     Err(error)
                         if atomic_file::is_full(&error)
                             && path
@@ -335,10 +342,11 @@ impl Entry {
                 }
             }
         }
+
         atomic_file::sync_directory_of(&path)
     }
 
-    /// Returns whether it is a file with this digest.
+    /// Returns whether this entry is a regular file with the `expected` digest.
     fn has(&self, expected: &str) -> bool {
         self.to_digest().as_deref() == Some(expected)
     }
@@ -353,7 +361,7 @@ impl Entry {
 
     fn has_content_of(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::File { base64: one, .. }, Self::File { base64: other, .. }) => one == other,
+            (Self::File { base64: left, .. }, Self::File { base64: right, .. }) => left == right,
             _ => self == other,
         }
     }

@@ -11,7 +11,7 @@ use crate::client::{Client, Fault, RecordError};
 
 const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is older than 0.3.0, or has no route to a member";
 
-/// The daemon's last response. A clone shares it.
+/// The host's name and address as the local daemon last reported them. Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostVariable(Arc<Mutex<HostFacts>>);
 
@@ -25,7 +25,7 @@ pub(crate) struct HostFacts {
 }
 
 impl HostFacts {
-    /// Returns the variable. An unknown field is an error where it is read, so that no default hides it.
+    /// Returns the `host` template variable. Reading an unknown field is an error, so that `default` cannot hide it.
     pub(super) fn to_value(&self) -> Value {
         let failure = if self.failure.is_empty() {
             NO_ADDRESS
@@ -51,15 +51,16 @@ impl From<HostFacts> for HostVariable {
 }
 
 impl HostVariable {
-    /// Asks the daemon. Fails if it has never responded, and may do so later; otherwise its last response stays valid.
+    /// Fetches the host's name and address from the local daemon, and keeps the old values after an error. Fails only if the
+    /// daemon is unavailable and has never responded.
     pub(super) async fn refresh(&self, client: &Client) -> Result<(), RecordError> {
         let response = client.fetch_own_address().await;
         let mut facts = self.lock();
         match response {
-            Ok(own) => {
-                facts.name = Some(own.host);
+            Ok(reported) => {
+                facts.name = Some(reported.host);
                 facts.failure.clear();
-                facts.address = own.address.or(facts.address.take());
+                facts.address = reported.address.or(facts.address.take());
             }
             Err(error) => {
                 facts.failure =
@@ -82,22 +83,27 @@ impl HostVariable {
     }
 }
 
-/// Returns whether a template reads a field of `host` where that is none of its own variables. Any other template does not
-/// get the variable, since it may rely on `host` being undefined, as in `host | default('*')`.
+/// Returns whether a template reads `host.name` or `host.address` without defining `host` itself. Other templates do not
+/// get the variable, because they may rely on `host` being undefined, as in `host | default('*')`.
 pub(super) fn has_host_read(text: &str) -> bool {
-    // The number of open scopes, and that at which the template has bound the name.
-    let (mut depth, mut bound_at) = (0_usize, None::<usize>);
+    let mut depth = 0_usize;
+    // The scope depth at which the template has defined its own `host`.
+    let mut bound_at = None::<usize>;
+
     for (_, tokens) in source::list_tags(text) {
         let find = |token: &str| {
             tokens
                 .iter()
-                .position(|own| *own == token)
+                .position(|found| *found == token)
                 .unwrap_or(tokens.len())
         };
-        let (mut outside, mut binds) = (tokens.len(), false);
+
+        let mut outside = tokens.len();
+        let mut binds = false;
         match tokens.first().copied().unwrap_or_default() {
             "for" => {
-                (depth, binds) = (depth + 1, find("host") < find("in"));
+                depth += 1;
+                binds = find("host") < find("in");
                 if binds {
                     outside = find("if");
                 }
@@ -110,11 +116,14 @@ pub(super) fn has_host_read(text: &str) -> bool {
             }
             "set" => binds = find("host") < find("=").min(find(".")),
             "endfor" | "endmacro" | "endcall" | "endwith" => {
-                bound_at.take_if(|at| *at == depth);
+                if bound_at == Some(depth) {
+                    bound_at = None;
+                }
                 depth = depth.saturating_sub(1);
             }
             _ => {}
         }
+
         let is_read = |at: usize| {
             let is_field = matches!(tokens[at..], ["host", "." | "[", field, ..]
                 if ["name", "address"].contains(&field.trim_matches(['"', '\''])));
@@ -123,7 +132,10 @@ pub(super) fn has_host_read(text: &str) -> bool {
         if bound_at.is_none() && (0..outside).any(is_read) {
             return true;
         }
-        bound_at = bound_at.or(binds.then_some(depth));
+
+        if binds && bound_at.is_none() {
+            bound_at = Some(depth);
+        }
     }
     false
 }

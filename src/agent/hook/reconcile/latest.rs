@@ -1,4 +1,4 @@
-//! One rendering in the hook service: it waits out failures of the host, shows in the status if it is slow, and yields to newer keys.
+//! Renders the latest keys in the hook service. It retries after host failures, reports slow renderings, and cancels stale ones.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -21,7 +21,7 @@ use crate::client::Client;
 /// The time after which the status shows a rendering. Reporting shorter ones would only cost work.
 const SHOW_AFTER: Duration = Duration::from_millis(250);
 
-/// The time before which no rendering is cancelled.
+/// The minimum time that a rendering runs before newer keys may cancel it.
 const CANCEL_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay before another try after a failure of the host.
@@ -80,7 +80,7 @@ impl HookRenderer {
             self.update(HookStatus::unblock);
         }
 
-        // After an error, the hook must not look up to date until the guard reports the failure.
+        // Keep the flag after an error, so that the hook does not look up to date before the guard reports the failure.
         if prepared.files.is_ok() {
             self.update(|status| status.awaits_rendering = false);
         }

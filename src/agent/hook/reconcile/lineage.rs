@@ -1,4 +1,4 @@
-//! The way back to the files of the values that last succeeded on a whole rollout.
+//! Keeps the files that last succeeded on a whole rollout, as a rollback target.
 //!
 //! A host's last good files have passed only on that host, and may still fail later. So the host also keeps the files that
 //! they have replaced, and the cluster tells it at its next turn which of the two are proven.
@@ -14,7 +14,7 @@ const VERSIONS_MAX: usize = 16;
 /// The content of each file, in base64.
 pub(super) type Contents = BTreeMap<PathBuf, String>;
 
-/// The origin of the last good files, and their predecessor. Releases before 0.4.0 ignore and drop it.
+/// The key versions behind the last good files, and the files that came before. Releases before 0.4.0 ignore and drop it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lineage {
     /// The digests of the values that have rendered the last good files, the newest first.
@@ -33,7 +33,7 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that other files have passed. The replaced ones become the predecessor, unless a proven one is kept already.
+    /// Records that new files have passed. Keeps the replaced `contents` as the earlier files, unless some are kept already.
     pub(super) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -49,7 +49,7 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Drops the predecessor, unless it alone has the state that last succeeded on the whole rollout.
+    /// Drops the earlier files, unless the rollout's proven `state` rendered them and not the last good files.
     pub(super) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));

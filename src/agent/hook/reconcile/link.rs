@@ -13,7 +13,7 @@ use crate::host::extended_attributes::ExtendedAttributes;
 /// The permissions of a file that did not exist.
 pub(super) const NEW_FILE_MODE: u32 = 0o644;
 
-/// The bits that are taken from the target. Another user may have chosen it, so setuid and shared write access are not.
+/// The mode bits that are copied from a link's target. They exclude setuid and shared writes, since the target is untrusted.
 const INHERITED: u32 = 0o755;
 
 const GROUP: u32 = 0o070;
@@ -42,7 +42,7 @@ pub(super) fn warn(dest: &Path, mode: Option<u32>) -> Option<String> {
 
 /// Returns the attributes of the file that replaces `link`.
 pub(super) fn inherit(link: &Path) -> (Attributes, Option<ExtendedAttributes>) {
-    // A target that cannot be inspected may be private.
+    // Fall back to a private mode, because a target that cannot be inspected may be private.
     try_inherit(link).unwrap_or((Attributes::from_mode(PRIVATE), None))
 }
 
@@ -77,7 +77,7 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // The ACL is dropped from here on, and its mask must not become the permission of the group.
+    // Remove shared access when the ACL is dropped, so that the ACL's mask does not become the group's permission.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }

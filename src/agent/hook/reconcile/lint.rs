@@ -1,21 +1,25 @@
-//! Finds conditions that test a key's text, in which `false` is true. Pure.
+//! Finds template conditions that test a key's raw text, where even "false" is truthy. This module does no I/O.
 
 use std::collections::BTreeSet;
 
 use super::source;
 use crate::user_file::excerpt;
 
-/// Filters after which a text is still a text.
+/// Filters that return a string when they are given a string.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
 
 /// Returns a note for each bare `get` in a condition. The template must be valid, which bounds its nesting.
 pub(super) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
-    let (mut warnings, mut variables) = (Vec::new(), BTreeSet::new());
-    let (mut line, mut counted) = (1, 0);
+    let mut warnings = Vec::new();
+    let mut variables = BTreeSet::new();
+    let mut line = 1;
+    let mut counted = 0;
+
     for (start, tokens) in source::list_tags(text) {
         line += text[std::mem::replace(&mut counted, start)..start]
             .matches('\n')
             .count();
+
         for at in (0..tokens.len()).filter(|at| matches!(tokens[*at], "if" | "elif")) {
             let (condition, _) =
                 split_before(&tokens[at + 1..], &["if", "else", "recursive", ",", ":"]);
@@ -27,6 +31,7 @@ pub(super) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
                 )
             }));
         }
+
         match tokens.as_slice() {
             ["set", variable, "=", value @ ..] if is_text(value, &variables) => {
                 variables.insert(*variable)
@@ -46,6 +51,7 @@ fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<S
         while let ["not", negated @ ..] = operand {
             operand = negated;
         }
+
         match operand {
             ["(", inner @ .., ")"] if skip_parentheses(operand).is_empty() => {
                 found.extend(find_bare(inner, variables))
@@ -58,13 +64,14 @@ fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<S
     found
 }
 
-/// Returns whether an expression is the text of a key. `variables` are those that hold one.
+/// Returns whether an expression yields a key's raw text. `variables` names the variables that hold such text.
 fn is_text(tokens: &[&str], variables: &BTreeSet<&str>) -> bool {
     let mut rest = match tokens {
         ["get", "(", ..] => skip_parentheses(&tokens[1..]),
         [variable, rest @ ..] if variables.contains(variable) => rest,
         _ => return false,
     };
+
     while let ["|", filter, after @ ..] = rest
         && KEEP_TEXT.contains(filter)
     {

@@ -1,4 +1,4 @@
-//! Collects what a turn decides from: the report of this host, the units of its services, and the state of the cluster.
+//! Collects the inputs for a turn's decisions: this host's report, its services' systemd units, and the cluster's state.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -19,8 +19,10 @@ use crate::client::report::read_own_report;
 use crate::client::{Client, Fault};
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN};
 
-/// The pause between two linearizable reads, and the time after which one shows an outage.
+/// The pause between two linearizable reads that probe the cluster.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time after which an unanswered probe counts as an outage.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause between two queries of a unit whose announcer has not changed its state.
@@ -30,7 +32,7 @@ const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Observer {
     client: Arc<Client>,
     services: Vec<LocalService>,
-    /// The units by the names of the services. They are noted just before the command.
+    /// The history of each service's systemd unit, by service name. Recording starts just before the command.
     units: BTreeMap<String, UnitHistory>,
     cluster: watch::Sender<ClusterState>,
     _probing: JoinSet<()>,
@@ -42,7 +44,7 @@ struct ClusterState {
     taken_over: Vec<String>,
 }
 
-/// The states of a service's unit that matter for judging its present one.
+/// The earlier states of a systemd unit, from which a restart or a crash is detected.
 #[derive(Default)]
 struct UnitHistory {
     /// The unit's name, and its state before the command. It is none if the unit is not known.
@@ -173,7 +175,7 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // A command may end the process, and leave its start to `Restart=`.
+            // Count a failed unit that has not stopped as starting, because a command may kill it and rely on `Restart=`.
             UnitProgress::Starting
         } else {
             UnitProgress::Running
@@ -187,7 +189,7 @@ async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(Stri
         return Some((unit.to_owned(), UnitState::query(unit).await?));
     }
 
-    // Announcers up to 0.3.0 do not report their unit, but the packaged one puts its name into the key.
+    // Derive the unit's name from the key, because announcers up to 0.3.0 do not report it. This fits only the packaged announcer.
     service
         .select(announcers)
         .find(|item| item.announcer.is_none())?;
@@ -217,7 +219,7 @@ fn to_status(item: &Item) -> ServiceStatus {
         _ => Announcement::Absent(item.describe()),
     };
 
-    // The next checks either pass or withdraw such a service.
+    // Treat an announced service with a failed health check as unsettled, until later checks pass or withdraw it.
     let is_suspect = announcement == Announcement::Announced && facts.has_failed_check;
     let mut status = ServiceStatus {
         announcement,

@@ -71,7 +71,7 @@ pub(crate) fn render_offline(
         let rendering = sandbox::run_blocking(&job, &tree)?;
         warnings.extend(rendering.warnings);
 
-        // A check also finds an unknown filter in a branch that these keys do not take.
+        // Also run the static check, which finds unknown filters in branches that these keys do not reach.
         let mut found =
             compile(Task::Check, job.templates).unwrap_or_else(|error| vec![error.to_string()]);
         found.retain(|warning| !warnings.contains(warning));
@@ -92,7 +92,7 @@ fn read_from_checkout(path: &Path) -> Result<String, PrepareError> {
         .map_err(|error| PrepareError::Unusable(path.display().to_string(), error))
 }
 
-/// Returns what a v2 listing would have. That includes the directories of hidden keys, and without `recursive`, one level.
+/// Simulates a v2 listing of `keys`. It omits hidden keys but not their directories, and has one level unless `recursive`.
 fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
     let root = clean(&subject.key);
     let is_listed = |key: &str| match key.strip_prefix(root.trim_end_matches('/')) {

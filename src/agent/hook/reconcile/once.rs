@@ -38,13 +38,13 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause between two attempts to lock the gate.
+/// The pause between two attempts to take the lock in [`lock_gate`].
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OnceError {
-    /// A cause that may end, such as an outage or a halt. Files that the hook has written before stay usable.
+    /// A temporary obstacle, such as an outage or a halted rollout. Files that the hook has written before stay usable.
     #[error("{0}")]
     Blocked(String),
     /// A fault of a template, a check or this host.
@@ -93,7 +93,7 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // A version with other paths may be waiting for its turn, while the service still uses the previous files.
+        // Accept the previous version's files too, because the service uses them while a version with other paths awaits its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -204,7 +204,7 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // Without saved files, the keys serve only if they give the same files again. After a failure, those are the failed ones.
+    // Without saved files, render the keys, but only accept the last written content, and only if that change did not fail.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -262,7 +262,7 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
 
 /// Fails unless a new host may take these keys without a turn.
 async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
-    // The cluster lists a rollout only for a user who may read all of its keys.
+    // Refuse with partial read access, because the cluster lists a rollout only for a user who may read all of its keys.
     if prepared.is_partial || matches!(prepared.gap, Some(Gap::Below | Gap::Stale)) {
         return Err(OnceError::blocked(
             "the user may read only a part of the keys, so the state of the rollout is unknown; start etcd-hooks.service",
@@ -285,7 +285,7 @@ async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), Onc
     }
 }
 
-/// Returns why a state of the keys is not the one that the whole fleet runs.
+/// Returns the reason why a new host may not apply `state` without a turn, if any.
 fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
     if rollout.halt.is_some() {
         return Some("the rollout is halted");
@@ -335,7 +335,7 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // A rollback removes the files that the failed change has added, and then restarts the service.
+    // Accept the last good files although some may be absent, because a rollback removes added files before its restart.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {
@@ -349,7 +349,7 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         .filter(|dest| record.files.contains_key(*dest))
         .collect();
     if written.is_empty() {
-        // The command becomes pending just before the new files are renamed.
+        // Check that the temporary files are gone too, because the command becomes pending just before they are renamed.
         let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
         record.is_command_pending && dests.all(is_replaced)
     } else {
@@ -364,7 +364,7 @@ fn has_good_files(plan: &StatePlan, record: &RenderRecord) -> bool {
     }
 }
 
-/// Says that the hook service has the hook, and what delays it.
+/// Returns a message that the hook service manages the files, with the reason for any delay.
 fn describe_service(plan: &StatePlan) -> String {
     let status = status::read(&plan.state.with_extension("status"));
     let mut status = status.unwrap_or_default();

@@ -17,13 +17,13 @@ use crate::agent::hook::event::state::replace_file;
 use crate::agent::hook::status::Hold;
 use crate::user_file::excerpt;
 
-/// The number of the format.
+/// The version of the `NAME.origin` file format.
 const FORMAT: u32 = 1;
 
-/// The number of keys that are recorded for each key of the hook; of more, an evenly spaced sample is.
+/// The maximum number of keys that are recorded for each watched key. Larger sets are sampled evenly.
 const KEYS_MAX: usize = 1000;
 
-/// The source of a rendering.
+/// The cluster and the keys from which a hook last rendered its files.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Origin {
     format: u32,
@@ -46,6 +46,7 @@ impl Origin {
             is_oxetcd: tree.is_oxetcd,
             keys: sample.map(String::from).collect(),
         };
+
         if Self::load(plan).as_ref() != Some(&origin) {
             replace_file(&to_path(plan), &serde_json::to_string(&origin)?)?;
         }
@@ -62,16 +63,18 @@ impl Origin {
     }
 }
 
-/// Returns why a hook must not act on a tree. `files` are rendered from it; none after an error.
+/// Returns the reason why a hook must not act on `tree`, if any. `files` is its rendering, or `None` if that failed.
 pub(super) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
     if !plan.has_templates() {
         return None;
     }
+
     let record: RenderRecord = serde_json::from_slice(&fs::read(&plan.state).ok()?).ok()?;
     let has_acted = record.index > 0 || record.is_command_pending;
     if !has_acted || record.key != plan.subject.label() {
         return None;
     }
+
     let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
     let is_same = |file: &Rendered| file.is_in_place() || is_left_alone(plan, &record, file);
     let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));
@@ -85,25 +88,28 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         .as_deref()
         .zip(cluster)
         .is_some_and(|(known, found)| known != found);
-    // etcd derives the id from the list of members, so only the index shows that they were reinstalled.
+    // Detect a reinstalled cluster by its lower index, because etcd derives the same id from the same members.
     let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
     if !is_another && !is_rewound {
         return None;
     }
+
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // A successor has got its keys at once, and a permanent key is from an operator. Announcers bring the others back one
-    // by one, so a load balancer waits for all of them.
+    // One key proves that the data is back if an operator wrote it (it is permanent), or if the cluster got all keys at once.
+    // Otherwise wait for every key, because announcers return one by one and a load balancer needs all of them.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
+
     let hold = Hold {
         cluster: cluster.unwrap_or_default().to_owned(),
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record the keys, so any key may be one of them.
+        // Consider every key, because releases up to 0.2.0 did not record which keys the hook had.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
-    // Each key of the hook must be back: settings from git do not stand for the passwords.
+
+    // Check each watched key separately, because restored settings do not prove that, say, the passwords are back too.
     let mut missing = Vec::new();
     for part in tree.parts() {
         let keys = origin
@@ -115,6 +121,7 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
             missing.extend(keys.filter(|key| tree.find(key).is_none()));
         }
     }
+
     let first: &str = missing.first().copied()?;
     Some(Hold {
         expected: origin.keys.len(),

@@ -1,4 +1,4 @@
-//! Patterns of keys. Pure.
+//! Glob patterns for keys. This module does no I/O.
 
 use std::iter::Peekable;
 use std::ops::RangeInclusive;
@@ -31,7 +31,7 @@ impl From<char> for Term {
 impl Term {
     fn matches(&self, letter: char) -> bool {
         match self {
-            Self::Letter(own) => *own == letter,
+            Self::Letter(expected) => *expected == letter,
             Self::AnyLetter | Self::AnyText => true,
             Self::Class { is_negated, ranges } => {
                 ranges.iter().any(|range| range.contains(&letter)) != *is_negated
@@ -48,7 +48,8 @@ impl Pattern {
 
     /// Parses a pattern of Go's `path.Match`, which also has `[a-z]`, `[^a-z]` and `\`. `None` if it is malformed.
     pub(in crate::agent::hook) fn with_classes(text: &str) -> Option<Self> {
-        let (mut letters, mut terms) = (text.chars().peekable(), Vec::new());
+        let mut letters = text.chars().peekable();
+        let mut terms = Vec::new();
         while let Some(letter) = letters.next() {
             terms.push(match letter {
                 '\\' => Term::Letter(letters.next()?),
@@ -80,7 +81,7 @@ impl Pattern {
         self.components().count() - 1
     }
 
-    /// Whether a key of that depth matches.
+    /// Returns whether a key matches. The key must have [`Pattern::depth`] components.
     pub(super) fn matches(&self, key: &str) -> bool {
         self.components()
             .zip(key.split('/'))
@@ -98,7 +99,9 @@ fn parse_class(letters: &mut Peekable<Chars<'_>>) -> Option<Term> {
         '\\' => letters.next(),
         letter => Some(letter),
     };
-    let (is_negated, mut ranges) = (letters.next_if_eq(&'^').is_some(), Vec::new());
+
+    let is_negated = letters.next_if_eq(&'^').is_some();
+    let mut ranges = Vec::new();
     while ranges.is_empty() || letters.next_if_eq(&']').is_none() {
         let low = bound(letters)?;
         let high = if letters.next_if_eq(&'-').is_some() {
@@ -112,16 +115,23 @@ fn parse_class(letters: &mut Peekable<Chars<'_>>) -> Option<Term> {
 }
 
 fn is_match(mut terms: &[Term], mut text: &str) -> bool {
-    // After a mismatch the last `*` takes one more character.
+    // The position to backtrack to after a mismatch, where the last `*` consumes one more character.
     let mut retry = None;
     while let Some(letter) = text.chars().next() {
         let after = &text[letter.len_utf8()..];
         match (terms, retry) {
-            ([Term::AnyText, rest @ ..], _) => (retry, terms) = (Some((terms, after)), rest),
-            ([term, rest @ ..], _) if term.matches(letter) => (terms, text) = (rest, after),
+            ([Term::AnyText, rest @ ..], _) => {
+                retry = Some((terms, after));
+                terms = rest;
+            }
+            ([term, rest @ ..], _) if term.matches(letter) => {
+                terms = rest;
+                text = after;
+            }
             (_, Some(retry)) => (terms, text) = retry,
             (_, None) => return false,
         }
     }
+
     terms.iter().all(|term| *term == Term::AnyText)
 }

@@ -1,4 +1,4 @@
-//! The plan of a hook by state: its file, with users and paths resolved.
+//! The settings of a state-based hook, with users and paths resolved.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -28,23 +28,23 @@ pub(super) const RETRY: &str = "retry";
 pub(super) const BALANCER_WARNING: &str = "it follows announced services and has `rollout`, so a balancer would send requests to a \
     stopped backend until its turn; remove `rollout`";
 
-/// One hook by state.
+/// The resolved settings of a hook that acts on the current state of its keys.
 #[derive(Clone, Debug)]
 pub(crate) struct StatePlan {
     pub(crate) name: String,
-    /// The first key, which names the state.
+    /// The first watched key, which the state file records.
     pub(crate) subject: Subject,
-    /// The key that names the rollout: the first one of this version or of the previous one.
+    /// The key that identifies the rollout: the first watched key of this hook version, or of the previous version.
     pub(super) rollout_subject: Subject,
-    /// For a changed hook from a key, the version that had last passed when this one started.
+    /// The last successful version of a hook that is defined in a key, if that definition has changed since.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether a change of its key has just delivered it. All hosts then start it at once, so even its first run needs a turn.
+    /// Whether a key change has just delivered this hook. All hosts then start it at once, so even its first run needs a turn.
     pub(in crate::agent::hook) is_from_change: bool,
-    /// The further keys, sorted.
+    /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
     pub(super) files: Vec<FilePlan>,
-    /// Its command; without one its `words` are empty. A check runs with the same user, environment and timeout.
+    /// The hook's command, with empty `words` if there is none. Checks run with the same user, environment and timeout.
     pub(crate) spec: Arc<CommandSpec>,
     /// The command that must pass after `spec`.
     pub(crate) verify: Option<CommandSpec>,
@@ -54,15 +54,15 @@ pub(crate) struct StatePlan {
     pub(super) rolls_back: bool,
     /// The number of hosts that may change at a time; none without `rollout`.
     pub(crate) at_once: Option<u32>,
-    /// Its file as it was read.
+    /// The parsed hook file.
     pub(super) hook: Arc<Hook>,
-    /// The directory of its file.
+    /// The directory that contains the hook file.
     pub(super) directory: PathBuf,
     pub(super) state: PathBuf,
     /// The variables for `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// The verdicts of the last rendering, which spare the next one a second pass.
+    /// The cached results of the last rendering's ordering check, which let the next rendering skip a second pass.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct FilePlan {
 }
 
 impl StatePlan {
-    /// The plan of a hook. Relative paths of templates are below `directory`, and `state` is its state file.
+    /// Creates the plan of a hook. Relative template paths are resolved against `directory`, and `state` is the state file.
     ///
     /// # Errors
     ///
@@ -99,6 +99,7 @@ impl StatePlan {
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
         variables.extend(hook.environment.iter().cloned());
+
         Ok(Self {
             name: String::from(name),
             subject: hook.subject(),
@@ -126,7 +127,7 @@ impl StatePlan {
         })
     }
 
-    /// Returns a subject for each of its keys.
+    /// Returns a subject for each of the hook's keys.
     pub(crate) fn subjects(&self) -> Vec<Subject> {
         self.subject.with_keys(&self.more_keys)
     }
@@ -136,17 +137,17 @@ impl StatePlan {
         &self.hook.files.vars
     }
 
-    /// Whether it renders files.
+    /// Returns whether the hook renders files.
     pub(crate) fn has_templates(&self) -> bool {
         !self.files.is_empty()
     }
 
-    /// Returns whether it has `verify`, `on-failure: rollback` or `rollout`.
+    /// Returns whether the hook has `verify`, `on-failure: rollback` or `rollout`.
     pub(super) fn is_guarded(&self) -> bool {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether announcers wait until it has applied the changes of their keys.
+    /// Returns whether service announcers wait until this hook has applied the changes to their keys.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
@@ -195,20 +196,20 @@ impl StatePlan {
         }
     }
 
-    /// Returns the signature of the files it writes.
+    /// Returns the metadata signature of the hook's output files.
     pub(super) fn signature_of_files(&self) -> Signature {
         let mut signature = self.signature();
         signature.truncate(self.files.len());
         signature
     }
 
-    /// Returns whether its file on disk still has these settings.
+    /// Returns whether the hook file on disk still matches this plan.
     pub(super) fn is_file_current(&self) -> bool {
         let found = HookDirectory::open(&self.directory).and_then(|hooks| hooks.read(&self.name));
         found.is_ok_and(|hook| hook == *self.hook)
     }
 
-    /// Returns whether it has a key where announcers write by default.
+    /// Returns whether the hook watches a key under `/services`, where announcers write by default.
     pub(super) fn follows_services(&self) -> bool {
         let mut keys = self.more_keys.iter().chain([&self.subject.key]);
         keys.any(|key| key.trim_start_matches('/').split('/').next() == Some("services"))
@@ -224,13 +225,14 @@ impl StatePlan {
         self.state.with_extension(RETRY)
     }
 
-    /// Returns the digest of a try: of the rendered files, by their digest, and of the settings that decide whether they pass.
+    /// Returns a digest that identifies an attempt. It covers the `rendered` digest and the settings that affect success.
     pub(super) fn digest_try(&self, rendered: &str) -> String {
         let mut parts = vec![rendered.as_bytes().to_vec()];
         for spec in [&*self.spec].into_iter().chain(&self.verify) {
             let words = spec.words.iter();
             parts.extend(words.map(|word| word.as_encoded_bytes().to_vec()));
         }
+
         let variables = self.spec.environment.iter();
         let files = self.files.iter().map(|file| {
             let ids = [file.mode, file.owner.user, file.owner.group];
@@ -261,10 +263,11 @@ impl StatePlan {
                 format!("services={} withdraw={}", names.join(","), turn.withdraws).into_bytes(),
             );
         }
+
         digest(parts.iter().map(Vec::as_slice))
     }
 
-    /// Returns whether it has `drift: report`.
+    /// Returns whether the hook has `drift: report`, and so does not overwrite external edits.
     pub(super) fn leaves_edits(&self) -> bool {
         self.hook.files.drift == OnDrift::Report
     }
@@ -284,7 +287,7 @@ impl StatePlan {
         signature.get(sources.clone()) != self.signature().get(sources)
     }
 
-    /// The command that checks a new file.
+    /// Returns the command that checks the new file at `path`.
     pub(super) fn check_spec(&self, check: &Check, path: &Path) -> CommandSpec {
         let words = check.command(&path.to_string_lossy());
         CommandSpec {
@@ -293,26 +296,28 @@ impl StatePlan {
         }
     }
 
-    /// Returns the signature of the files it writes, followed by that of its sources and of the operator's requests.
+    /// Returns the metadata signature of the output files, followed by the hook's source files and the operator's marker files.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
-            // Unlike a `dest`, a template is read through symbolic links.
+            // Resolve symbolic links, because a template is read through them, unlike a `dest`.
             TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
             TemplateText::Inline(_) | TemplateText::Key(_) => None,
         });
         let written = self.files.iter().map(|file| file.dest.clone());
+
         let retry = self.rolls_back.then(|| self.retry_path());
-        let own = self
+        let hook_file = self
             .at_once
             .map(|_| self.directory.join(format!("{}.yaml", self.name)));
         let requests = retry
             .into_iter()
-            .chain(own)
+            .chain(hook_file)
             .chain([self.state.with_extension(ACCEPT)]);
+
         output::signature(&written.chain(templates).chain(requests).collect::<Vec<_>>())
     }
 
-    /// Returns the files it writes, with symbolic links to their directories resolved.
+    /// Returns the output paths, with symbolic links in their directories resolved.
     pub(crate) fn resolved_dests(&self) -> Vec<PathBuf> {
         let resolve =
             |dest: &Path| Some(dest.parent()?.canonicalize().ok()?.join(dest.file_name()?));
@@ -352,7 +357,7 @@ impl FilePlan {
         })
     }
 
-    /// Returns a path in each directory that it needs.
+    /// Returns one path in each directory that must exist: `check_dir`, if set, and the directory of `dest`.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

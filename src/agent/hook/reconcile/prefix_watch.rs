@@ -1,4 +1,4 @@
-//! Waiting for a reason to read the hooks below some prefixes again.
+//! Watches the key prefixes that hold hook definitions, to tell when the hooks must be read again.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::fleet::hook_keys::HookPrefixes;
 pub(in crate::agent::hook) struct PrefixWatch(Vec<(Rc<Feed>, FeedState)>);
 
 impl PrefixWatch {
-    /// Starts to watch at least one prefix.
+    /// Starts to watch the prefixes, of which there must be at least one.
     pub(in crate::agent::hook) fn start(client: &Arc<Client>, prefixes: &HookPrefixes) -> Self {
         let feeds = Feeds::default();
         let watches = prefixes.prefixes.iter().map(|prefix| {
@@ -28,7 +28,7 @@ impl PrefixWatch {
         Self(watches.collect())
     }
 
-    /// Ignores all that has happened so far.
+    /// Marks all changes so far as handled, so that `changed` waits for a new change.
     pub(in crate::agent::hook) fn mark_seen(&mut self) {
         for (feed, seen) in &mut self.0 {
             seen.clone_from(&feed.state.borrow());

@@ -20,14 +20,14 @@ use crate::fleet::rollout::Gap;
 
 pub(crate) use super::render::PrepareError;
 
-/// The work of a hook.
+/// The result of rendering a hook from one snapshot of its keys.
 #[derive(Clone, Debug)]
 pub(super) struct Prepared {
-    /// The index of the listing.
+    /// The store index of the snapshot.
     pub(super) index: u64,
     /// The digest of the listing; empty for a hook with templates.
     pub(super) tree: String,
-    /// The state of the listing; empty for a hook without `rollout`.
+    /// The digest by which a rollout identifies these keys; empty for a hook without `rollout`.
     pub(super) state: String,
     /// Whether the key of the hook does not exist.
     pub(super) is_missing: bool,
@@ -37,17 +37,17 @@ pub(super) struct Prepared {
     pub(super) gap: Option<Gap>,
     /// The reason why the hook must not act on these keys.
     pub(super) hold: Option<Hold>,
-    /// Whether these keys belong to another version of a hook from a key.
+    /// Whether the snapshot contains a different version of this hook's own definition.
     pub(super) is_outdated: bool,
-    /// The files as they should be.
+    /// The rendered files, or the error that prevented rendering.
     pub(super) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The warnings of the templates, which contain no values.
     pub(super) warnings: Vec<String>,
-    /// The digest of what is to be done: of the files, or of the error.
+    /// The digest of the rendered files or of the error. Without templates, it is the digest of the keys.
     pub(super) digest: String,
-    /// The files on disk before the templates were read.
+    /// The metadata of the hook's files on disk, taken before the templates were read.
     pub(super) signature: Signature,
-    /// The part that only a hook with `rollout` has.
+    /// The result of re-reading the hook's sources. Only a hook with `rollout` sets it.
     pub(super) sources: SourceCheck,
 }
 
@@ -56,16 +56,16 @@ pub(super) struct Prepared {
 pub(super) struct SourceCheck {
     /// The digest of the hook's settings and template files.
     pub(super) digest: String,
-    /// The last request for a confirmation that the rendering answers.
+    /// The number of the latest `rollout wait` request that this rendering confirms.
     pub(super) confirmed: u64,
-    /// Whether a later request is open, because the hook's file has changed on disk.
+    /// Whether a newer request cannot be confirmed, because the hook file has changed on disk.
     pub(super) is_outdated: bool,
 }
 
 impl SourceCheck {
-    /// Answers the request `probe`, unless that is `confirmed` already.
+    /// Hashes the hook's sources, and confirms request number `probe`. Keeps `confirmed` instead if the hook file has changed.
     pub(super) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
-        // The text of a hook from a key counts among its values, so its changes are no edits.
+        // Use a constant digest for a hook that is defined in a key, because changes to its text count as key changes.
         if plan.hook.source.is_some() {
             return Self {
                 digest: digest([SOURCE_NAME.as_bytes()]),
@@ -135,7 +135,7 @@ impl Prepared {
     }
 }
 
-/// Renders the templates. An error, also that of `claimed`, is in [`Prepared::files`]. Dropping the future ends the rendering.
+/// Renders the templates. Any error, including one in `claimed`, is stored in [`Prepared::files`]. Dropping the future cancels it.
 pub(super) async fn prepare(
     plan: Arc<StatePlan>,
     tree: Arc<Tree>,
@@ -172,7 +172,7 @@ async fn try_prepare(
     .await
 }
 
-/// Runs a job with the verdicts of the hook's last rendering, and keeps the new ones.
+/// Runs a job in the sandbox, reusing and then updating the plan's cached `order_verdicts`.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,

@@ -23,13 +23,13 @@ const CONTEXT: usize = 3;
 /// The time for all diffs of a dry run. Finding the shortest diff takes quadratic time, and a longer one is correct too.
 const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The time that each file gets even after that, which is enough for a small change.
+/// The minimum time for each file's diff, even when `DIFF_TIME_MAX` is used up. It suffices for a small change.
 const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 
 /// A file that a hook would write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preview {
-    /// Its path.
+    /// The destination of the rendered file.
     pub(crate) path: PathBuf,
     /// The difference to the file on disk, in the unified format; empty if there is none.
     pub(crate) diff: String,
@@ -48,7 +48,7 @@ pub(crate) struct Previewer<'a> {
 }
 
 impl<'a> Previewer<'a> {
-    /// Creates one that renders as if these changes were applied.
+    /// Creates a previewer that renders as if these changes were applied.
     pub(crate) fn after(changes: &[KeyChange<'a>]) -> Self {
         let changes = changes
             .iter()
@@ -96,7 +96,7 @@ impl<'a> Previewer<'a> {
             warn(&BALANCER_WARNING.to_owned());
         }
 
-        // The rendering reports this error.
+        // Ignore an error here, because the rendering reports it.
         let _ = look_up_host(plan, tree, client).await;
         let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
         prepared.warnings.iter().for_each(warn);
@@ -110,7 +110,7 @@ impl<'a> Previewer<'a> {
     }
 
     fn compare(&mut self, file: Rendered) -> Preview {
-        // Reading a pipe or a device might never end.
+        // Read only regular files, because reading a pipe or a device might never end.
         let old = if file.dest.is_file() {
             std::fs::read(&file.dest).unwrap_or_default()
         } else {

@@ -1,4 +1,4 @@
-//! The command and the runs of `verify` in one turn. They have no timeout of their own, because the turn's clock can pause.
+//! Runs a turn's command and `verify`. The turn enforces their timeouts, because its clock can pause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ const TICK: Duration = Duration::from_millis(50);
 /// The one process that a turn runs at a time.
 pub(super) struct TurnProcess {
     task: JoinSet<Outcome>,
-    /// A stage of its own, which terminates the process without a shutdown of the hook.
+    /// A private shutdown signal, which terminates this process without stopping the hook.
     stage: watch::Sender<Stage>,
-    /// The configured timeout, for the outcome.
+    /// The configured timeout, which is only used to report `Outcome::TimedOut`.
     limit: Duration,
     is_timed_out: bool,
 }

@@ -1,11 +1,11 @@
-//! Values in configuration files: tests that recognise harmless ones, and filters that quote the others. Pure.
+//! Template tests and filters that validate or quote values for configuration files. This module does no I/O.
 
 use std::net::Ipv6Addr;
 
 /// A value that cannot be quoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NotQuotable {
-    /// It has a character that the format cannot express.
+    /// The value has a control character that the format cannot express.
     #[error("a value has the control character U+{:04X}, which cannot be quoted", u32::from(*.0))]
     Control(char),
     /// nginx has no escape for `$`.
@@ -13,7 +13,7 @@ pub(super) enum NotQuotable {
     Dollar,
 }
 
-/// Whether a text is `HOST:PORT`, with a name, an IPv4 address, or an IPv6 address in brackets.
+/// Returns whether a text is `HOST:PORT`, with a name, an IPv4 address, or an IPv6 address in brackets.
 pub(super) fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else {
         return false;
@@ -23,7 +23,7 @@ pub(super) fn is_address(text: &str) -> bool {
     is_port && is_host(host)
 }
 
-/// Whether a text is the name of a host, an IPv4 address, or an IPv6 address in brackets.
+/// Returns whether a text is a host name, an IPv4 address, or an IPv6 address in brackets.
 pub(super) fn is_host(text: &str) -> bool {
     let inside = text
         .strip_prefix('[')
@@ -34,13 +34,13 @@ pub(super) fn is_host(text: &str) -> bool {
     }
 }
 
-/// Whether a text has only letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.
+/// Returns whether a text has only letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.starts_with(|first: char| first.is_ascii_alphanumeric()) && text.bytes().all(is_allowed)
 }
 
-/// A text as one word of an nginx configuration.
+/// Quotes a text as one word of an nginx configuration.
 ///
 /// # Errors
 ///
@@ -63,7 +63,7 @@ pub(super) fn quote_nginx(text: &str) -> Result<String, NotQuotable> {
     Ok(quoted)
 }
 
-/// A text as one word of an haproxy configuration.
+/// Quotes a text as one word of an HAProxy configuration.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! The functions by which templates read keys. Pure.
+//! The functions by which templates read keys.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub(super) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
         let value = node.and_then(|node| trace::read(node));
         Ok::<_, Error>(value.map(Value::from).or(default).unwrap_or_default())
     });
+
     let mut add = |name: &'static str, read: fn(&Tree, &str) -> Value| {
         let of = Arc::clone(tree);
         engine.add_function(name, move |key: &Value| {
@@ -45,6 +46,7 @@ pub(super) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
             .map(to_value)
             .collect()
     });
+
     let of = Arc::clone(tree);
     engine.add_function("glob", move |state: &State, pattern: &Value| {
         let pattern = Pattern::new(&to_key(&of, pattern)?);
@@ -74,7 +76,7 @@ pub(in crate::agent::hook) fn charge_scan(state: &State, keys: usize) -> Result<
     state.consume_fuel(keys as u64 / KEYS_PER_FUEL)
 }
 
-/// A node in a template. Printed, it is its key.
+/// Exposes a node to templates. A node prints as its key.
 impl Object for TreeNode {
     fn get_value(self: &Arc<Self>, field: &Value) -> Option<Value> {
         match field.as_str()? {

@@ -1,4 +1,4 @@
-//! The state file of a hook by state: what it has done last, in JSON.
+//! The JSON state file in which a state-based hook records what it last applied.
 //!
 //! Format 1 has no number. Format 2 adds `format` and `progress`, and is only written by a guarded hook.
 
@@ -27,33 +27,33 @@ pub(super) const NO_VERIFY: &str = "none";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, expecting = "struct Record")]
 pub(super) struct RenderRecord {
-    /// The number of the format; none for 1.
+    /// The version of the file format; `None` for version 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) format: Option<u32>,
-    /// The key it watches; a v3 key follows `v3:`.
+    /// The watched key. A v3 key has the prefix `v3:`.
     pub(super) key: String,
-    /// The id of the cluster, if a member has told it.
+    /// The cluster id, if a member has reported it.
     pub(super) cluster: Option<String>,
-    /// The index of the listing.
+    /// The store index of the keys that were last applied.
     pub(super) index: u64,
-    /// The digest of the listing.
+    /// The digest of the keys that were last applied.
     pub(super) tree: String,
-    /// The digests of the files it has written, by path. A digest is empty while the file is being replaced.
+    /// The digests of the files that the hook has written, by path. A digest is empty while its file is being replaced.
     pub(super) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(super) is_command_pending: bool,
-    /// While the command is pending, the digests that the replaced files had before. Only such a file becomes a backup.
+    /// The digests of the files from before the pending change. Only a file with such a digest is backed up.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) working: BTreeMap<PathBuf, String>,
-    /// Whether the listing is known to have had all keys.
+    /// Whether the user was known to have read access to all keys that were last applied.
     pub(super) was_whole: bool,
     /// The step that a guarded hook has reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) progress: Option<Progress>,
-    /// While the command is pending, the services that the host announced before. 0.2.0 ignores them.
+    /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) services: Vec<LocalService>,
-    /// The digest of a try that was stopped after its command had succeeded. 0.2.0 ignores it.
+    /// The digest of an attempt that was interrupted after its command had succeeded. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) holding: Option<String>,
     /// The last change of each file by another program. 0.3.0 ignores them.
@@ -68,7 +68,7 @@ pub(super) struct RenderRecord {
     /// The digest of the command and the checks when they last ran and passed. Releases before 0.4.0 ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) commands: Option<String>,
-    /// The version that last passed, of a hook from a key. Releases before 0.4.0 ignore it.
+    /// The last successful version of a hook that is defined in a key. Releases before 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) hook: Option<KeySource>,
     /// Whether the hook had passed before its key was edited.
@@ -89,11 +89,11 @@ pub(super) struct ForeignChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Deviation {
-    /// Its content has this digest.
+    /// The file was edited, and now has this digest.
     Content(String),
-    /// It is missing, or no longer a regular file.
+    /// The file is missing, or no longer a regular file.
     Removed,
-    /// It lacks the template's `mode` or `owner`.
+    /// The file lacks the template's `mode` or `owner`.
     Attributes,
 }
 
@@ -119,26 +119,29 @@ impl RenderRecord {
         serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Takes the format that the hook needs. Last good files that were not kept up to date are removed.
+    /// Converts the record to the format that the plan needs, and removes the saved rollback files if they are stale.
     pub(super) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // An unguarded hook had no `verify`, so its first one counts as an edit.
+        // Record that there was no `verify`, so that the first one of a previously unguarded hook counts as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
-        // Progress that counts on good files is void without them; a pending command still runs.
+
+        // Discard progress that relies on a guard or on rollback files that are gone. A pending command still runs.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
-        // Such a change has touched no file, or has passed. Its turn may have been given back.
+
+        // Settle a change without a pending command: it touched no file or has passed, and its turn may have been released.
         if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
             self.progress = Some(Progress::Settled);
         }
+
         if plan.at_once.is_none() {
             self.services.clear();
         }
@@ -166,7 +169,8 @@ impl RenderRecord {
 
     /// Ends a change or a rollback.
     pub(super) fn end_command(&mut self) {
-        (self.is_command_pending, self.holding) = (false, None);
+        self.is_command_pending = false;
+        self.holding = None;
         self.working.clear();
         self.services.clear();
     }
@@ -182,18 +186,20 @@ impl RenderRecord {
     }
 }
 
-/// Asks the hook with this state directory to try the state again that it has rolled back.
+/// Asks the named hook to retry the change that it has rolled back, by creating a marker file in its state directory.
 pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryError> {
     let path = directory.join(format!("{name}.rendered"));
     let bytes = std::fs::read(&path).map_err(|error| RetryError::File(path.clone(), error))?;
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
+
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Only a rollout names its states.
+    // Refuse a hook with `rollout`, whose halt applies to all hosts. Only such a hook has a non-empty `state`.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
+
     let path = path.with_extension(RETRY);
     let written = replace_file(&path, "");
     written
@@ -208,8 +214,8 @@ pub(super) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Lock the file and read it. A file that is damaged, or about another key, counts as missing: the hook then
-    /// compares what it renders with the files that exist. A pending command stays so for another key.
+    /// Locks the file and reads it. A file that is damaged, or belongs to another key, counts as missing: the hook then
+    /// compares its rendering with the existing files. A pending command stays pending even if the key has changed.
     ///
     /// # Errors
     ///
@@ -224,7 +230,7 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // A hook from a key stays the same hook when a new version has another first key.
+        // Keep the record of a hook that is defined in a key, even if its new version watches a different first key.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }
@@ -236,10 +242,15 @@ impl RecordFile {
                 key: String::from(key),
                 is_command_pending: record.is_command_pending,
                 working: record.working,
-                progress: record.progress.filter(|_| record.is_command_pending),
+                progress: if record.is_command_pending {
+                    record.progress
+                } else {
+                    None
+                },
                 ..RenderRecord::default()
             };
         }
+
         let file = Self {
             path: path.to_owned(),
             _lock: lock,
@@ -247,7 +258,7 @@ impl RecordFile {
         Ok((file, record))
     }
 
-    /// Replace the file. Blocks until the new one is synced.
+    /// Replaces the state file, and blocks until it is synced.
     ///
     /// # Errors
     ///
@@ -255,13 +266,14 @@ impl RecordFile {
     pub(super) fn save(&self, record: &RenderRecord) -> io::Result<()> {
         let mut text = serde_json::to_string(record)?;
         text.push('\n');
+
         let ends_change = !record.is_command_pending
             && matches!(
                 record.progress,
                 Some(Progress::Settled | Progress::Undone { .. })
             );
         match replace_file(&self.path, &text) {
-            // The turn lasts until this is saved. If the write is torn, the file counts as missing.
+            // On a full disk, overwrite in place, because the turn lasts until this is saved. A torn file counts as missing.
             Err(error) if ends_change && atomic_file::is_full(&error) => {
                 atomic_file::overwrite_json(&self.path, &text)
                     .map_err(|_| error)?

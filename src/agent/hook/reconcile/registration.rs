@@ -1,4 +1,4 @@
-//! The registrations of this host's hooks in rollouts, as the state directory notes them.
+//! Files in the state directory that record which rollouts this host's hooks have joined.
 //!
 //! A hook writes its note, `.DIGEST.rollout`, before its first request. The note outlives the hook's file, so that the hook
 //! service can end the registration of a hook that was removed or changed, also while it was not running.
@@ -22,7 +22,7 @@ use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::rollout::Group;
 
-/// The number of the format.
+/// The version of the registration file's format.
 const FORMAT: u32 = 1;
 
 const EXTENSION: &str = "rollout";
@@ -38,7 +38,7 @@ struct Note {
     group: Group,
 }
 
-/// The rollout of a running hook. Its registration is not ended while this lives.
+/// A running hook's membership in a rollout. The hook service does not leave the rollout while this value exists.
 pub(super) struct Registration {
     pub(super) group: Group,
     _lock: Lock,
@@ -50,16 +50,18 @@ impl Registration {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
         let lock = Lock::take(&path)?;
+
         let note = Note {
             format: FORMAT,
             directory: std::path::absolute(directory).map_err(StateError::Write)?,
             group,
         };
         let write = || replace_file(&path, &serde_json::to_string(&note)?);
-        // A hook must start with a full disk too.
+        // Write only if the note differs, so that a hook can restart on a full disk.
         if Note::read(&path).as_ref() != Some(&note) {
             write().map_err(StateError::Write)?;
         }
+
         Ok(Self {
             group: note.group,
             _lock: lock,
@@ -73,7 +75,7 @@ impl Note {
         (note.format == FORMAT).then_some(note)
     }
 
-    /// Returns whether its hook is gone, has no `rollout`, or has another key. A file with errors changes nothing.
+    /// Returns whether the hook was removed, lost its `rollout`, or changed its key. Returns false for an invalid hook file.
     fn is_obsolete(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         if !HookDirectory::has_file(&self.directory, name) {
@@ -84,7 +86,8 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// A changed hook from a key stays in the rollout of its previous version until it has passed.
+    /// Returns whether the note is obsolete for a hook that is defined in a key. A changed hook stays in the rollout of its
+    /// previous version until the new version has passed.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {
@@ -143,25 +146,32 @@ pub(in crate::agent::hook) async fn leave_obsolete(
     for entry in fs::read_dir(state).into_iter().flatten().flatten() {
         let path = entry.path();
         let is_note = path.extension().is_some_and(|found| found == EXTENSION);
-        let note = is_note.then(|| Note::read(&path)).flatten();
-        let Some(Note { group, .. }) = note.filter(|note| note.is_obsolete(state)) else {
+        if !is_note {
+            continue;
+        }
+        let Some(Note { group, .. }) = Note::read(&path).filter(|note| note.is_obsolete(state))
+        else {
             continue;
         };
-        // A hook that still runs its command keeps its turn.
+
+        // Skip a locked note, because its hook is still running and must keep its turn.
         let Ok(_lock) = Lock::take(&path) else {
             continue;
         };
-        let (name, key) = (Some(group.hook.as_str()), group.label());
+
+        let name = Some(group.hook.as_str());
+        let key = group.label();
         let cause = match timeout(REQUEST_TIMEOUT, client.leave_rollout(&group)).await {
             Ok(Err(error)) if !error.is_final() => error.to_string(),
             Err(_) => String::from("no response"),
             Ok(_) => {
-                // If the note stays, the request is repeated, which is harmless.
+                // Ignore an error, because a leftover note only repeats this harmless request.
                 let _ = fs::remove_file(&path);
                 print(name, &format!("left the rollout of {key}"));
                 continue;
             }
         };
+
         print_errors(
             name,
             &format!("cannot leave the rollout of {key} ({cause}); retrying"),

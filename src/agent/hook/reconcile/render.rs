@@ -34,7 +34,7 @@ pub(crate) enum PrepareError {
     Render(SandboxError),
     #[error(transparent)]
     Claim(#[from] ClaimError),
-    /// The host has failed, and not the keys or the templates. For example, it cannot start a process.
+    /// A failure of the host rather than of the keys or templates, such as being unable to start a process.
     #[error("cannot render the templates: {0}")]
     Lost(String),
 }
@@ -101,7 +101,7 @@ impl<'h> Templates<'h> {
         })
     }
 
-    /// Reads each template. Without a tree, it skips those in keys.
+    /// Reads each template. Without a tree, skips the templates that are stored in keys.
     pub(super) fn read_each(
         &self,
         tree: Option<&Tree>,
@@ -133,7 +133,7 @@ impl<'h> Templates<'h> {
             }
         };
 
-        // Whoever writes a key must not learn the environment of the service, which may have its credentials.
+        // Hide the service's environment from templates in keys, because it may hold credentials that a key's writer must not see.
         let environment = if is_in_key(template) {
             self.hook.environment.iter().cloned().collect()
         } else {
@@ -224,7 +224,7 @@ fn is_in_key(template: &Template) -> bool {
     matches!(template.text, TemplateText::Key(_))
 }
 
-/// Decodes the value of a key as the file of a template would be.
+/// Decodes a key's value with the same size limit and encoding rules as a template file.
 fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
     let text = user_file::read_bytes_from(value, user_file::SIZE_MAX).and_then(user_file::decode);
     text.map_err(|error| PrepareError::Unusable(key.to_owned(), error))

@@ -1,4 +1,4 @@
-//! The keys of a hook as its watches deliver them, and the barriers at which they form one state of the store. Pure.
+//! Combines the events of a hook's watches into consistent snapshots of its keys. This module does no I/O.
 //!
 //! The watches of several keys have no common order, and a v2 transaction arrives as several events. A barrier is an index
 //! between two transactions that no applied event exceeds. Later events are held back until each part has reached it.
@@ -16,9 +16,9 @@ pub(super) struct Replica {
     pub(super) parts: Vec<Part>,
     pub(super) warnings: Warnings,
     pub(super) barrier: Option<u64>,
-    /// The changes beyond the barrier, with the positions of their parts. The feed limits the time for which they gather.
+    /// The buffered changes beyond the barrier, each with its position in `parts`. The feed limits how long they accumulate.
     held: Vec<(usize, Changes)>,
-    /// The joined parts, while they are known to be one state.
+    /// The merged tree of all parts, while they are known to be consistent.
     snapshot: Option<Arc<Tree>>,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Part {
 }
 
 impl Replica {
-    /// Creates it for keys that were not listed yet.
+    /// Creates an empty replica, whose keys have yet to be listed.
     pub(super) fn new(subjects: &[Subject]) -> Self {
         let parts = subjects.iter().map(|subject| {
             let mut tree = Tree::empty(&subject.key, subject.api, 0);
@@ -67,7 +67,7 @@ impl Replica {
         self.parts.iter().map(|part| &part.tree)
     }
 
-    /// Returns all keys, if they are known to be one state.
+    /// Returns all keys, if they are known to form a consistent snapshot.
     pub(super) fn snapshot(&self) -> Option<Arc<Tree>> {
         self.snapshot.clone()
     }
@@ -96,7 +96,7 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // A part can reach a barrier without the events of a key that was created and deleted again.
+                // Drop late events, because a part can reach a barrier without those of a key that was created and deleted again.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -134,7 +134,7 @@ impl Replica {
         self.lift_barrier()
     }
 
-    /// Returns the changes that the barrier has held, which the caller must apply again.
+    /// Removes the barrier, and returns the buffered changes, which the caller must apply.
     pub(super) fn lift_barrier(&mut self) -> Vec<(usize, Changes)> {
         self.barrier = None;
         std::mem::take(&mut self.held)

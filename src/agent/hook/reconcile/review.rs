@@ -1,7 +1,7 @@
 //! Checks a change of keys against the hooks that hosts report, on a machine that has none of their files.
 //!
-//! Type mistakes depend on values, so the stored templates are rendered. That rendering is *exact* if it has all that the host
-//! has. Only an exact rendering can refuse a change.
+//! Type mistakes depend on values, so the stored templates are rendered. A rendering is *exact* if it has all the keys and
+//! variables that the host has. Only an exact rendering can refuse a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -29,7 +29,7 @@ use crate::user_file::excerpt;
 /// The time after which no further rendering begins.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
 
-/// The value of a key that the caller may not read. It is a valid number, flag and JSON document.
+/// The placeholder for a value that the caller may not read. It is a valid number, flag and JSON document.
 const STAND_IN: &[u8] = b"1";
 
 /// The severity of a finding.
@@ -38,7 +38,7 @@ pub(crate) enum Severity {
     /// The change is refused.
     Error,
     Warning,
-    /// A limit of the check.
+    /// A note that something could not be checked.
     Note,
 }
 
@@ -87,7 +87,7 @@ impl<'a> Review<'a> {
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Checks the variables and the stored templates of a hook. With `is_guessed`, only the keys of its templates are certain.
+    /// Checks a hook's variables and stored templates. `is_guessed` means that its inputs, except the template keys, are inferred.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -183,7 +183,7 @@ impl<'a> Review<'a> {
                 }
                 true
             }
-            // The hook may have `syntax: ansible`.
+            // Report no error if the template compiles as Ansible, because the hook's `syntax` is unknown.
             Err(_) if is_guessed && compile(true).is_ok() => false,
             Err(error) => {
                 self.add(Severity::Error, error.to_string(), &origin);
@@ -270,7 +270,7 @@ impl<'a> Review<'a> {
                 Err(error @ PrepareError::Render(SandboxError::Runaway(..))) => {
                     return self.add(Severity::Warning, error.to_string(), &origin);
                 }
-                // The template may read keys that were not guessed.
+                // Ignore the error, because the template may read keys that are missing from the inferred inputs.
                 Err(_) if is_guessed => return,
                 Err(error) => return self.add_failure(&error, keys, is_exact, &origin),
             }
@@ -300,7 +300,7 @@ impl<'a> Review<'a> {
             .filter_map(|&(key, value)| Some((str::from_utf8(key).ok()?, value)))
     }
 
-    /// Adds a finding, unless another hook or host has it too.
+    /// Adds a finding, unless the same finding is already recorded for another hook or host.
     pub(crate) fn add(&mut self, severity: Severity, text: String, origin: &str) {
         self.findings
             .entry((severity, text))
@@ -333,7 +333,7 @@ impl HookKeys {
         keys.find(|key| self.is_unreadable(key))
     }
 
-    /// Gives a value to each unreadable key that a template passes to `get`, so that a password does not end the check.
+    /// Sets a placeholder for each unreadable key that a template passes to `get`, so that a secret does not abort the check.
     fn add_stand_ins(&mut self, source: &str) {
         for arguments in source.split("get(").skip(1) {
             let mut pieces = arguments.trim_start().split(['\'', '"']);

@@ -1,4 +1,4 @@
-//! Reading an earlier state of a hook's keys, for a new host during a halt. Only the digest of the result is trusted.
+//! Reconstructs an earlier state of a hook's keys, for a host that joins a halted rollout. The result is verified by digest.
 
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The v2 events or the v3 revisions, from the wanted index on.
     Store,
-    /// The same from the oldest later write that is still in effect. The wanted index may be months old.
+    /// The events or revisions since the oldest later write that is still in effect, for a wanted index that is too old.
     RecentStore,
     /// The history of a tracked prefix.
     History,
 }
 
-/// Returns the keys as a view has them, if the cluster still has that state.
+/// Returns the keys as they were in the `wanted` view, if the cluster can still reconstruct them.
 pub(super) async fn read_past(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -33,6 +33,7 @@ pub(super) async fn read_past(
     let present = read_parts(client, subjects, 0, &[], &mut Warnings::default())
         .await
         .ok()?;
+
     for source in [
         PastSource::Store,
         PastSource::RecentStore,
@@ -40,7 +41,7 @@ pub(super) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // A part that cannot be rewound may not have changed.
+            // Ignore a failure, because this part may be unchanged. The digest comparison below decides.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),
@@ -48,6 +49,7 @@ pub(super) async fn read_past(
             .await;
             part.index = wanted.index;
         }
+
         let tree = Tree::join(parts);
         let state = tree.to_state();
         if wanted.has_values_of(&View {
@@ -72,6 +74,7 @@ async fn rewind(
         PastSource::RecentStore => find_first_write(client, subject, index).await? - 1,
         PastSource::History => return undo_history(client, subject, tree, index).await,
     };
+
     let warnings = &mut Warnings::default();
     if subject.api == Api::V3 {
         *tree = read_part(client, subject, index, None, warnings)
@@ -79,6 +82,7 @@ async fn rewind(
             .ok()?;
         return Some(());
     }
+
     let events = read_events(client, subject, index, tree.index).await?;
     for event in events.iter().rev().map(|change| &change.event) {
         let before = event
@@ -103,6 +107,7 @@ async fn find_first_write(client: &Client, subject: &Subject, after: u64) -> Opt
             nodes.extend(node.nodes);
         }
     }
+
     indices.into_iter().filter(|index| *index > after).min()
 }
 

@@ -1,4 +1,4 @@
-//! One hook by state: renders when `schedule` says so, and hands the result to its `guard`. Events only mark the hook as changed.
+//! Runs one state-based hook. Events mark it as changed, `schedule` decides when it renders, and `guard` applies the result.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -51,22 +51,23 @@ struct Run {
     feed: Rc<Feed>,
     /// The state of the feed when it was last handled.
     seen: FeedState,
-    /// The locks on its files; none until it has them all.
+    /// The locks on the hook's output files. Unset until all of them are acquired.
     claims: Rc<OnceCell<Vec<File>>>,
     /// The state file as it was at the start.
     record: RenderRecord,
     /// The files as they were when they were last compared.
     signature: Signature,
-    /// The rendering in progress, which gives none if the hook is stopping.
+    /// The rendering task, which returns `None` if the hook is stopping.
     work: JoinSet<Option<Prepared>>,
-    /// The task that changes the host, which ends with an exit code, and the latest state for it.
+    /// The task that changes the host, and returns an exit code.
     guard: JoinSet<u8>,
+    /// The latest rendering, for the guard to apply.
     targets: watch::Sender<Option<Prepared>>,
-    /// The last request for a confirmation, which the guard has heard.
+    /// The number of the latest confirmation request that the guard has received from the cluster.
     probe: watch::Sender<u64>,
 }
 
-/// Keep the files of a hook as they should be, until the shutdown or a failure that stops the hook. Returns the exit
+/// Keeps the files of a hook up to date, until the shutdown or a failure that stops the hook. Returns the exit
 /// code: 0 unless a failure stopped it.
 ///
 /// # Errors
@@ -93,7 +94,7 @@ pub(in crate::agent::hook) async fn run(
     notify.update(&plan.name, |status| status.has_lock = true);
     record.adapt(&plan).map_err(RunError::State)?;
 
-    // After a failed rename, the files may be right while the service is down.
+    // Inherit a renamed hook's pending command, because the files may be right while the service is still down.
     if plan.hook.source.is_some() && inherits_pending_command(&plan) {
         record.is_command_pending = true;
     }
@@ -106,6 +107,7 @@ pub(in crate::agent::hook) async fn run(
         )
     });
     let registration = registration.transpose().map_err(RunError::State)?;
+
     let mut run = Run {
         schedule: Schedule::new(plan.wait),
         lookout: Lookout::start(Some(&plan.name), plan.subjects(), &client, &notify, print),
@@ -124,11 +126,13 @@ pub(in crate::agent::hook) async fn run(
         targets: watch::Sender::new(None),
         probe: watch::Sender::new(0),
     };
+
     for warning in run.plan.warnings() {
         run.print(&format!("warning: {warning}"));
     }
-    // Of two hooks with one file, the one that starts first gets it. The other fails at each attempt.
+    // Claim the files now, so that the first hook to start gets a shared file. Each later attempt reports a conflict.
     let _ = run.claim_files();
+
     let attempt = Attempt {
         plan: Arc::clone(&run.plan),
         context: hook_variables(&run.plan.name, &client),
@@ -141,7 +145,8 @@ pub(in crate::agent::hook) async fn run(
         output: OutputTail::default(),
         recovery: TrialRecovery::default(),
     };
-    let (notify, claims) = (Rc::clone(&run.notify), Rc::clone(&run.claims));
+    let notify = Rc::clone(&run.notify);
+    let claims = Rc::clone(&run.claims);
     let guard = Guard::new(
         attempt,
         notify,
@@ -150,12 +155,13 @@ pub(in crate::agent::hook) async fn run(
         run.targets.subscribe(),
         run.probe.clone(),
     );
+
     let own_writes = guard.own_writes.subscribe();
     run.guard.spawn_local(guard.run(run.feed.state.clone()));
     Ok(run.run_until_stopped(own_writes).await)
 }
 
-/// Describes a hook before it has applied anything.
+/// Returns the initial progress report of a hook that has applied nothing yet.
 pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     let keys = plan
         .watched_subjects()
@@ -172,7 +178,7 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Describes a hook that announcers wait for, before it has applied anything.
+/// Returns the hook's initial follower status, or `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     if !plan.is_follower() {
         return None;
@@ -196,16 +202,23 @@ impl Run {
         feed.mark_changed();
         let mut stage = self.stage.clone();
         let mut clock = aligned_interval(POLL_INTERVAL);
-        let (mut is_stopping, mut probe) = (false, self.probe.subscribe());
+        let mut is_stopping = false;
+        let mut probe = self.probe.subscribe();
+
         loop {
-            // Without `verify`, a rendering during the command could only be out of date by its end.
+            // Do not render during an unguarded hook's command, because the result could be stale by the time the command ends.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
                 self.start_preparing();
                 continue;
             }
-            let due = self.schedule.due_at().filter(|_| is_idle);
+
+            let due = if is_idle {
+                self.schedule.due_at()
+            } else {
+                None
+            };
             tokio::select! {
                 biased;
                 Ok(()) = own_writes.changed() => {
@@ -245,13 +258,16 @@ impl Run {
     }
 
     fn start_preparing(&mut self) {
-        let (plan, claimed) = (Arc::clone(&self.plan), self.claim_files());
-        let (probe, mut stage) = (*self.probe.borrow(), self.stage.clone());
+        let plan = Arc::clone(&self.plan);
+        let claimed = self.claim_files();
+        let probe = *self.probe.borrow();
+        let mut stage = self.stage.clone();
         let confirmed = self
             .targets
             .borrow()
             .as_ref()
             .map_or(0, |last| last.sources.confirmed);
+
         let print = self.print;
         let feed = Rc::clone(&self.feed);
         let renderer = HookRenderer {
@@ -290,6 +306,7 @@ impl Run {
             }
             Some(prepared)
         };
+
         self.work.spawn_local(async move {
             tokio::select! {
                 prepared = preparing => prepared,
@@ -298,7 +315,7 @@ impl Run {
         });
     }
 
-    /// Mark the hook if another program has changed a file or a template.
+    /// Marks the hook as changed if another program has changed a file or a template.
     fn poll_files(&mut self) {
         let found = self.plan.signature();
         if found != self.signature && !self.signature.is_empty() {
@@ -321,7 +338,7 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Leave the keys of another version to that version. A held hook applies none, but still restores lost files.
+                // Skip keys that belong to another version of the hook. A hook on hold continues, but only to restore lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
                 if prepared.is_outdated && prepared.hold.is_none() {
@@ -330,7 +347,7 @@ impl Run {
                 }
 
                 self.show_warnings(&prepared);
-                // The guard repeats what fails, but only a new rendering can end these errors.
+                // Schedule a retry after a rendering error, because the guard's own retries do not render again.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
                 } else {
@@ -339,10 +356,10 @@ impl Run {
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // The guard may still be at work.
+            // Do not exit during a shutdown, because the guard may still be working.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
-                // A task neither panics nor is aborted.
+                // This is not expected: the task should neither panic nor be aborted.
                 self.print(&format!("task of the hook failed: {error}"));
                 Some(1)
             }
@@ -351,7 +368,7 @@ impl Run {
 
     /// Reports the warnings of a rendering, and logs those that the last one did not have.
     fn show_warnings(&self, prepared: &Prepared) {
-        // The files of the last rendering stay in place after an error, and so do their mistakes.
+        // Keep the previous warnings after an error, because the previous files stay in place.
         if prepared.files.is_err() {
             return;
         }
@@ -371,15 +388,19 @@ impl Run {
         for text in state.warnings.since(&self.seen.warnings) {
             self.print(&format!("warning: {text}"));
         }
+
         self.lookout.set_unreadable(state.unreadable.clone());
         self.lookout.set_empty(state.is_empty);
         if self.plan.has_templates() {
             self.lookout.set_omitted(state.omitted);
         }
-        // With its files in place from an earlier run, the boot need not wait for the cluster.
-        if state.was_reached || state.outage.is_some() && self.record.index > 0 {
+
+        // Report the start during an outage too if an earlier run wrote the files, so that the boot need not wait for the cluster.
+        let can_start_offline = state.outage.is_some() && self.record.index > 0;
+        if state.was_reached || can_start_offline {
             self.notify.mark_started(name);
         }
+
         match (&self.seen.outage, &state.outage) {
             (None, None) => {}
             (before, Some(outage)) => {
@@ -393,6 +414,7 @@ impl Run {
                 self.print("watch re-established");
             }
         }
+
         if state.version == self.seen.version {
             if state.index > self.seen.index
                 && self.schedule.due_at().is_none()
@@ -415,7 +437,7 @@ impl Run {
         self.seen = state;
     }
 
-    /// Confirms the changes of keys that the hook may not read, and so gets no event for. Call it while nothing is rendered.
+    /// Advances the applied index past changes to unreadable keys, which send no events. Do not call it during a rendering.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;
@@ -435,15 +457,15 @@ impl Run {
         });
     }
 
-    /// Keeps the index that the hook confirms exact where the feed reports no change.
+    /// Corrects the hook's confirmed index after a skipped event or a restarted watch.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // An announcer also waits for a write that leaves its value as it was. Another hook's listing can hide that event.
+        // Render after an event that a listing hid, because an announcer waits even for a write that leaves its value unchanged.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());
         }
 
-        // A restore can set the index back, so an earlier confirmation must not count for a new watch.
+        // Reset the confirmed index if the new watch starts before it, as it can after a restore.
         if state.start != self.seen.start && rendered > Some(state.start) {
             self.notify.update(&self.plan.name, |status| {
                 if let Some(follower) = &mut status.follower {

@@ -1,4 +1,4 @@
-//! Debouncing and retries of a hook by state. Pure: the time is a parameter.
+//! Debouncing and retries of a state-based hook. This module does no I/O, and takes the time as a parameter.
 //!
 //! An event only marks the hook as changed. It acts once nothing has changed for the quiet period, or when the
 //! longest wait is over. A rendering that failed is tried again with growing delays, until it succeeds or there is something
@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use crate::backoff::Backoff;
 
-/// The delay before the first retry; it doubles with each.
+/// The delay before the first retry. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The longest delay before a retry.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The debounce times of a hook by state.
+/// The debounce times of a state-based hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
-    /// The time without further changes, in which changes are gathered.
+    /// The quiet period that must follow the last change before the hook acts.
     pub(crate) min: Duration,
-    /// The longest time from the first change on, if there are always further ones.
+    /// The longest delay after the first change, even if changes keep arriving.
     pub(crate) max: Duration,
 }
 
@@ -39,10 +39,10 @@ struct Changed {
     due: Instant,
 }
 
-/// Something that failed and is pending.
+/// A failed attempt that is waiting for its retry.
 #[derive(Clone, Debug)]
 struct Failed {
-    /// The digest of what was to be done.
+    /// The digest of the rendering that failed.
     digest: String,
     tries: u32,
     retry_at: Instant,
@@ -57,7 +57,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// A schedule without anything to do.
+    /// Creates an idle schedule.
     pub(super) fn new(wait: Wait) -> Self {
         Self {
             wait,
@@ -66,14 +66,14 @@ impl Schedule {
         }
     }
 
-    /// Something has changed: act after the quiet period.
+    /// Records a change, and schedules an attempt for the end of the quiet period.
     pub(super) fn mark_changed(&mut self, now: Instant) {
         let first = self.changed.map_or(now, |changed| changed.first);
         let due = (now + self.wait.min).min(first + self.wait.max);
         self.changed = Some(Changed { first, due });
     }
 
-    /// Changes may have been missed: act at once.
+    /// Schedules an immediate attempt, because changes may have been missed.
     pub(super) fn mark_unknown(&mut self, now: Instant) {
         self.changed = Some(Changed {
             first: now,
@@ -81,7 +81,7 @@ impl Schedule {
         });
     }
 
-    /// Makes a confirmation due at once, unless that would cut a quiet period short.
+    /// Schedules an immediate attempt for a confirmation request, unless that would cut a quiet period short.
     pub(super) fn mark_probed(&mut self, now: Instant) {
         if self.changed.is_none() {
             self.mark_unknown(now);
@@ -95,7 +95,7 @@ impl Schedule {
         changed.into_iter().chain(retry).min()
     }
 
-    /// Whether to act now; then the changes so far count as seen.
+    /// Returns whether an attempt is due, and if so clears the pending changes.
     pub(super) fn begin(&mut self, now: Instant) -> bool {
         let is_due = self.due_at().is_some_and(|due| due <= now);
         if is_due {

@@ -1,11 +1,11 @@
-//! A pass over the source of a template, for what the engine has no setting for. Pure.
+//! Rewrites a template's source to add checks that MiniJinja has no setting for. This module does no I/O.
 //!
 //! It refuses chains that would overflow the stack of the engine's compiler, and routes filters, slices and the
 //! operands of `~` through the checks of `filters`. Lines keep their numbers.
 
 use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
-/// Maximum number of tokens of an expression, not counting the other items of a list; and of open `elif`s.
+/// Maximum number of tokens in an expression, where each list item counts separately. It also limits open `elif`s.
 const CHAIN_MAX: usize = 2000;
 
 /// Maximum depth of brackets and blocks, which is that of the engine.
@@ -14,7 +14,7 @@ const DEPTH_MAX: usize = 150;
 /// Words that bind less tightly than `~`.
 const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "recursive"];
 
-/// An exceeded limit, at this line.
+/// The error for a template that exceeds a complexity limit. Contains the line number.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0}: the template is too complex (at most {CHAIN_MAX} tokens in an expression, {CHAIN_MAX} elif, and {DEPTH_MAX} levels of nesting)"
@@ -24,11 +24,13 @@ pub(super) struct TooComplex(usize);
 /// Texts to insert, by offset.
 type Insertions = Vec<(usize, &'static str)>;
 
-/// Returns the template with its checks. Syntax errors are left to the engine.
+/// Returns the template with calls to the runtime checks inserted. Syntax errors are left to the engine.
 pub(super) fn instrument(text: &str) -> Result<String, TooComplex> {
     let mut insertions = scan(text, |_, _| {})?;
     insertions.sort_by_key(|(at, _)| *at);
-    let (mut result, mut copied) = (String::new(), 0);
+
+    let mut result = String::new();
+    let mut copied = 0;
     for (at, insertion) in insertions {
         result.extend([&text[copied..at], insertion]);
         copied = at;
@@ -57,6 +59,7 @@ fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, T
     let mut insertions = Insertions::new();
     let mut blocks = Blocks::default();
     let mut at = 0;
+
     while let Some(start) = text[at..].find('{').map(|found| at + found) {
         let rest = &text[start..];
         let too_complex = || TooComplex(text[..start].matches('\n').count() + 1);
@@ -69,6 +72,7 @@ fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, T
         if blocks.elifs > CHAIN_MAX || blocks.open.len() > DEPTH_MAX {
             return Err(too_complex());
         }
+
         at = if let Some(comment) = rest.strip_prefix("{#") {
             comment.find("#}").map_or(text.len(), |end| start + end + 4)
         } else if statement(rest) == "raw" {
@@ -90,7 +94,7 @@ fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, T
 #[derive(Default)]
 struct Blocks {
     open: Vec<Block>,
-    /// The number of their `elif`s, each of which nests in the engine.
+    /// The number of `elif`s in the open blocks. Each adds a level of nesting in the engine.
     elifs: usize,
 }
 
@@ -119,7 +123,7 @@ impl Blocks {
                     breaks.push(at);
                 }
             }
-            // The engine takes a loop that breaks at its first item for an empty one, and would run its `else`.
+            // Guard the `else` of a loop, because the engine wrongly runs it after a `break` at the first item.
             ("else", Some(Block::For(breaks))) => {
                 for at in breaks.drain(..) {
                     insertions.extend(
@@ -142,7 +146,7 @@ impl Blocks {
     }
 }
 
-/// Removes the inserted names from a part of a template, for a message.
+/// Removes the names that [`instrument`] inserted from a template excerpt, for an error message.
 pub(super) fn restore(text: &str) -> String {
     let text = text.replace(&format!("|{OPERAND} "), "");
     text.replace(&format!(" {DEFINED}"), "")
@@ -164,6 +168,7 @@ fn token(text: &str) -> &str {
     let Some(first) = text.chars().next() else {
         return text;
     };
+
     let mut before = ' ';
     let end = match first {
         '"' | '\'' => {
@@ -188,23 +193,27 @@ fn token(text: &str) -> &str {
 /// The inside of a tag, or of a pair of brackets.
 #[derive(Default)]
 struct Level {
-    /// The number of tokens of the current item, and of the longest earlier one.
+    /// The number of tokens in the current comma-separated item.
     length: usize,
+    /// The number of tokens in the longest earlier item.
     longest: usize,
     /// Whether the current operand follows a `~`.
     is_concatenated: bool,
     /// The offset of the current operand.
     operand: usize,
-    /// In a subscript, the start and the end of its subject.
+    /// The start and end offsets of the indexed expression, if this level is a subscript.
     subject: Option<(usize, usize)>,
 }
 
 /// Instruments the tag whose inside begins at `at`. Returns its end; `None` if it exceeds a limit.
 fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Option<usize> {
-    let (mut level, mut outer) = (Level::default(), Vec::<Level>::new());
-    let (mut before, mut follows_operand) = ("", false);
-    // The lengths of all outer levels.
+    let mut level = Level::default();
+    let mut outer = Vec::<Level>::new();
+    let mut before = "";
+    let mut follows_operand = false;
+    // The total number of tokens in the enclosing levels.
     let mut enclosing = 0;
+
     loop {
         let start = text.len() - text[at..].trim_start().len();
         let token = token(&text[start..]);
@@ -216,6 +225,7 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
             }
             level.is_concatenated = token == "~";
         }
+
         let is_atom = !is_keyword
             && token != "is"
             && token.starts_with(|first| is_word(first) || "\"'".contains(first));
@@ -246,16 +256,19 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
                 }
             }
             _ if before == "|" && is_checked(token) => insertions.push((start, CHECKED)),
-            // Adjacent strings are one operand.
+            // Start a new operand, unless this token is an attribute or continues a string literal.
             _ if is_atom && before != "." && !before.ends_with(['"', '\'']) => {
                 level.operand = start
             }
             _ => {}
         }
+
         if enclosing + level.length > CHAIN_MAX || outer.len() > DEPTH_MAX {
             return None;
         }
+
         follows_operand = is_atom || ")]}".contains(token);
-        (at, before) = (start + token.len(), token);
+        at = start + token.len();
+        before = token;
     }
 }

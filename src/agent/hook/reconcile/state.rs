@@ -23,8 +23,10 @@ pub(super) const PROBE_AFTER: Duration = Duration::from_millis(10);
 /// The longest wait for due events; then the keys are listed instead.
 pub(super) const SETTLE_MAX: Duration = Duration::from_secs(3);
 
-/// The number of attempts to read several keys from one state, and of those that rely on events alone.
+/// The maximum number of attempts to read several keys from one store state.
 const ATTEMPTS_MAX: usize = 8;
+
+/// The number of initial attempts that align listings by replaying events. Later attempts list again and compare.
 const REPLAYS_MAX: usize = 2;
 
 /// The failure to read one of a hook's keys.
@@ -70,6 +72,7 @@ pub(super) async fn read_parts(
             let part = read_part(client, subject, index, earlier.get(at), warnings).await;
             parts.push(part.map_err(|error| KeyReadError::new(error, subject))?);
         }
+
         match align(client, subjects, &mut parts, attempt > REPLAYS_MAX).await {
             Ok(()) => return Ok(parts),
             Err(subject) if attempt == ATTEMPTS_MAX => {
@@ -88,7 +91,7 @@ pub(super) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // A v3 watch may cover less than its listing.
+    // Track the coverage of the listing and of the watch separately, because a v3 watch may cover less.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
@@ -103,13 +106,17 @@ pub(super) async fn read_part(
         (Tree::from_range(subject, range, warnings), listed, watched)
     };
     tree.note_cluster(client);
-    if let Some(earlier) = earlier.filter(|_| listed != Coverage::Whole) {
+
+    if let Some(earlier) = earlier
+        && listed != Coverage::Whole
+    {
         let unreadable = listed
             .find_unreadable(client, subject, tree.missing(earlier))
             .await?;
         tree.keep(earlier, &unreadable, warnings);
         tree.is_partial = listed.is_partial() && earlier.is_partial;
     }
+
     tree.coverage = watched;
     Ok(tree)
 }
@@ -127,6 +134,7 @@ async fn align<'s>(
     let Some((last, others)) = parts.split_last_mut() else {
         return Ok(());
     };
+
     for (part, subject) in others.iter_mut().zip(subjects) {
         if part.cluster != last.cluster || part.index > last.index {
             return Err(subject);
@@ -134,6 +142,7 @@ async fn align<'s>(
         if part.index == last.index {
             continue;
         }
+
         let is_aligned = if may_compare {
             let mut warnings = Warnings::default();
             let again = read_part(client, subject, last.index, Some(&*part), &mut warnings).await;
@@ -146,6 +155,7 @@ async fn align<'s>(
         if !is_aligned {
             return Err(subject);
         }
+
         part.index = last.index;
     }
     Ok(())
@@ -161,6 +171,7 @@ async fn replay(
     if !subject.recursive && tree.find(&subject.key).is_some_and(|node| node.is_dir) {
         return None;
     }
+
     for change in read_events(client, subject, tree.index, until).await? {
         tree.apply(&change.event);
     }
@@ -183,6 +194,7 @@ pub(super) async fn read_events(
         .await
         .ok()
         .filter(|status| status.is_oxetcd)?;
+
     loop {
         tokio::select! {
             biased;

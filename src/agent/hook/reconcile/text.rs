@@ -1,4 +1,4 @@
-//! The rules by which a value of a template becomes text. Pure.
+//! The rules for converting template values to text. This module does no I/O.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use minijinja::{AutoEscape, Error, ErrorKind, Output, State};
 
 use super::tree::TreeNode;
 
-/// Maximum depth of a value that becomes text; above that of JSON.
+/// Maximum nesting depth of a value that is converted to text. It exceeds the JSON parser's limit.
 const DEPTH_MAX: usize = 150;
 
 /// Maximum size of a rendered file, and of a text in a template, in bytes.
@@ -16,30 +16,30 @@ pub(in crate::agent::hook) const TEXT_BYTES_MAX: usize = 32 << 20;
 /// The prefix of the name of a checked filter.
 pub(super) const CHECKED: &str = "__checked_";
 
-/// The filter for each operand of `~`.
+/// The name of the internal filter that checks each operand of the `~` operator.
 pub(super) const OPERAND: &str = "__operand";
 
-/// Returns an error of a template.
+/// Creates a template error with this message.
 pub(in crate::agent::hook) fn invalid(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason.to_string())
 }
 
-/// Returns all arguments by name; `names` are those of the positional ones.
+/// Converts positional and keyword arguments to keyword arguments. `names` lists the positional parameters in order.
 pub(super) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Error> {
-    let mut all = Vec::new();
+    let mut named = Vec::new();
     for (index, argument) in arguments.iter().enumerate() {
         if argument.is_kwargs() {
             for name in argument.try_iter()? {
-                all.push((name.to_string(), argument.get_item(&name)?));
+                named.push((name.to_string(), argument.get_item(&name)?));
             }
         } else {
             let name = names
                 .get(index)
                 .ok_or_else(|| invalid("too many arguments"))?;
-            all.push((String::from(*name), argument.clone()));
+            named.push((String::from(*name), argument.clone()));
         }
     }
-    Ok(all.into_iter().collect())
+    Ok(named.into_iter().collect())
 }
 
 /// Fails if a text of this size is too long.
@@ -68,7 +68,7 @@ pub(in crate::agent::hook) fn find_control(text: &str) -> Option<char> {
     })
 }
 
-/// Whether all line breaks in a value are the template's own, or allowed by `| safe`.
+/// Returns whether a value is marked as safe, or has no line breaks or control characters.
 pub(in crate::agent::hook) fn is_printable(value: &Value) -> bool {
     value.is_safe() || value.as_str().and_then(find_control).is_none()
 }
@@ -107,6 +107,7 @@ pub(super) fn check_complete(state: &mut State, value: &Value, depth: usize) -> 
 pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
     check_complete(state, value, 0)?;
     check_size(value.as_str().map_or(0, str::len))?;
+
     if value.is_none() {
         return Err(invalid(
             "a value is null; check it first, or use `| default('', true)`",
@@ -118,14 +119,14 @@ pub(super) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> 
     Ok(value.clone())
 }
 
-/// Prints a value, which may add no line unless it is marked as safe.
+/// Prints a value. Rejects line breaks and control characters, unless the value is marked as safe.
 pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Result<(), Error> {
-    // The engine has refused a missing value; this one is empty.
+    // Print nothing for the result of `x if false`. The engine has already rejected values that are really missing.
     if value.is_undefined() {
         return Ok(());
     }
 
-    // Most values are one line of text, which needs no copy.
+    // Write a single-line string directly, to avoid a copy in the common case.
     if value.kind() == ValueKind::String
         && let Some(text) = value.as_str()
         && matches!(state.auto_escape(), AutoEscape::Custom(_))
@@ -137,7 +138,12 @@ pub(super) fn print(out: &mut Output, state: &mut State, value: &Value) -> Resul
 
     let text = as_text(state, value)?.to_string();
     let is_checked = !value.is_safe() && *state.auto_escape() != AutoEscape::None;
-    match find_control(&text).filter(|_| is_checked) {
+    let control = if is_checked {
+        find_control(&text)
+    } else {
+        None
+    };
+    match control {
         Some('\n' | '\r') if find_control(text.trim_end()).is_none() => Err(invalid(
             "a value ends in a line break, as the output of echo does; write `| trim` after it, or `| safe` to keep it",
         )),

@@ -1,4 +1,4 @@
-//! The keys behind an error of a template. An error names them and never has a value, which may be a password.
+//! Finds the keys that caused a template error. Errors name keys but never values, which may be passwords.
 //!
 //! The engine's values carry no origin, and it reads a node's fields without a context. So the thread of a rendering
 //! records what is read, and an error is matched against that. A text is recognized by the address of its bytes, which stays
@@ -20,8 +20,10 @@ use crate::user_file::excerpt;
 /// The number of keys that an error names if the origin of its value is unknown.
 const KEYS_MAX: usize = 3;
 
-/// The memory of derived texts below which unused ones are not looked for, and the memory that recording one takes.
+/// The minimum number of bytes of derived texts that are recorded between two sweeps for unused texts.
 const SWEEP_BYTES_MIN: usize = 64 << 10;
+
+/// The estimated memory overhead of recording one derived text.
 const RECORD_BYTES: usize = 64;
 
 thread_local! {
@@ -62,7 +64,7 @@ impl Hasher for AddressHasher {
     }
 
     fn finish(&self) -> u64 {
-        // The table uses the low bits, which alignment leaves zero.
+        // Fold the high bits in, because the table uses the low bits, which are zero for aligned addresses.
         self.0 ^ (self.0 >> 32)
     }
 }
@@ -78,7 +80,7 @@ struct Read {
 pub(super) struct Origin {
     /// The key whose value the text is, or was made from.
     pub(super) key: Option<Arc<str>>,
-    /// Whether the template has said `| string`, and so knows that it is text.
+    /// Whether the template has explicitly marked the value as text with `| string`.
     pub(super) is_declared_text: bool,
 }
 
@@ -152,7 +154,7 @@ fn shorten_key(node: &TreeNode) -> Arc<str> {
     excerpt(key).into()
 }
 
-/// Returns a result of [`read`], and makes it the latest.
+/// Records another read of a value that [`read`] returned earlier, and returns the value.
 pub(in crate::agent::hook) fn read_again(value: &Arc<str>) -> Arc<str> {
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
@@ -186,7 +188,7 @@ pub(super) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // A macro or a `set` block returns a safe copy of what it has printed.
+        // Compare with the latest read by content, because a macro or a `set` block returns a safe copy at a new address.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -196,14 +198,14 @@ pub(super) fn find_origin(value: &Value) -> Origin {
     })
 }
 
-/// Records the source of a text, and returns the text with a fixed address. Another value is returned as it is.
+/// Records the origin of a string, and returns the string at a stable address. Other types are returned unchanged.
 pub(super) fn with_origin(value: Value, origin: &Origin) -> Value {
     let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
         return value;
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // MiniJinja stores a short text inline, unless it is safe or made from an `Arc`.
+    // Rebuild an unsafe string from the `Arc`, because MiniJinja would store a short one inline, without a stable address.
     if value.is_safe() {
         value
     } else {
@@ -236,7 +238,7 @@ pub(super) fn describe_origin(value: &Value) -> Option<String> {
     })
 }
 
-/// Records the input of a step that failed. The innermost step counts.
+/// Records the input of a failed template operation, unless an inner operation has already recorded its input.
 pub(in crate::agent::hook) fn blame(input: Option<&Value>) {
     TRACE.with_borrow_mut(|trace| trace.culprit = trace.culprit.take().or_else(|| input.cloned()));
 }
@@ -259,17 +261,22 @@ pub(super) fn describe() -> Option<String> {
     if let Some(read) = text.and_then(|text| find_source(text, &reads)) {
         return Some(format!("probably from key {}", read.key));
     }
+
     let keys: Vec<&str> = reads.iter().take(KEYS_MAX).map(|read| &*read.key).collect();
     (!keys.is_empty()).then(|| format!("last read: {}", keys.join(", ")))
 }
 
-/// Returns the first value of which a text is a part or a JSON field, or which has put a control character into it.
+/// Returns the first read value that contains `text`, literally or as JSON. Failing that, returns the first value that has
+/// a control character and occurs in `text`.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
-    /// Bounds the searches in a long text.
+    /// The maximum number of values to search for, which bounds the work on a long text.
     const PARTS_MAX: usize = 100;
-    let json = serde_json::to_string(text)
-        .ok()
-        .filter(|_| !text.is_empty())?;
+
+    if text.is_empty() {
+        return None;
+    }
+
+    let json = serde_json::to_string(text).ok()?;
     let whole = reads
         .iter()
         .find(|read| read.value.contains(text) || read.value.contains(&json));
@@ -285,11 +292,12 @@ fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
         .copied()
 }
 
-/// Returns a key for an error. A template may build a key from a value, so a name is left out unless it exists or is
-/// written in the template.
+/// Formats a key for an error message. A template may build a key from a secret value, so each component is redacted
+/// unless it exists in the tree or appears in the template.
 pub(in crate::agent::hook) fn show_key(tree: &Tree, key: &str) -> String {
     TRACE.with_borrow_mut(|trace| {
-        let (key, mut end) = (excerpt(key), 0);
+        let key = excerpt(key);
+        let mut end = 0;
         let names = key.split('/').map(|name| {
             end += name.len() + 1;
             let is_known = trace.template.contains(name) || tree.find(&key[..end - 1]).is_some();
@@ -299,16 +307,17 @@ pub(in crate::agent::hook) fn show_key(tree: &Tree, key: &str) -> String {
                 "..."
             }
         });
+
         let shown = names.collect::<Vec<_>>().join("/");
         if shown == key {
-            // The error is about this key, and no other.
+            // Forget the reads, so that the error names only this key.
             trace.reads.clear();
         }
         shown
     })
 }
 
-/// Returns the clean form of a key that the hook watches.
+/// Normalizes a key, or returns a template error with the redacted key if the hook does not watch it.
 pub(in crate::agent::hook) fn check_watched(tree: &Tree, key: &str) -> Result<String, Error> {
     tree.watched(key).map_err(|mut error| {
         let (NotWatched::Outside(key, _) | NotWatched::Hidden(key, _)) = &mut error;
@@ -317,7 +326,7 @@ pub(in crate::agent::hook) fn check_watched(tree: &Tree, key: &str) -> Result<St
     })
 }
 
-/// Removes the operands from those messages of the engine that have any.
+/// Replaces the MiniJinja error messages that include operand values, which may be secret.
 pub(super) fn remove_operands(message: &str) -> &str {
     let replacements = [
         (

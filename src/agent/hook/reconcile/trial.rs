@@ -1,4 +1,4 @@
-//! The steps of a hook by state on its host: trying a state, and the way back to the last good files.
+//! Applies a rendering on this host, and rolls back to the last good files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,25 +15,28 @@ use super::unchecked::{has_unchecked_files, restore_old_files};
 use super::versions::UntriedSteps;
 use crate::agent::hook::environment::hook_variables;
 
-/// The files on disk, compared with a state.
+/// The result of comparing the files on disk with a rendering.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Comparison {
-    /// Whether they are those of the state, and have passed.
+    /// Whether the files on disk match the rendering, and their command has succeeded.
     pub(super) is_current: bool,
     /// Whether no state has passed yet, and there is no file.
     pub(super) is_new: bool,
-    /// Whether there are last good files, and they are not those of the state.
+    /// Whether there is a rollback target: a previous hook version, or last good files that differ from the rendering.
     pub(super) can_roll_back: bool,
     /// Whether a rollback would remove all files.
     pub(super) can_remove: bool,
 }
 
 impl Attempt {
-    /// Compares the host with a state. A file that cannot be read counts as different; trying the state then names the error.
+    /// Compares the files on disk with a rendering. An unreadable file counts as different, so that applying reports the error.
     pub(super) async fn compare(&self, prepared: &Prepared) -> Comparison {
-        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
-        let (files, tree) = (prepared.files.clone().ok(), prepared.tree.clone());
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        let files = prepared.files.clone().ok();
+        let tree = prepared.tree.clone();
         let unsaved = self.recovery.unsaved.clone();
+
         let comparing = in_thread(move || {
             let needs_no_write =
                 |file: &Rendered| file.is_in_place() || is_left_alone(&plan, &record, file);
@@ -52,7 +55,7 @@ impl Attempt {
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
 
-            // The previous version is a way back also if it has the same files, or none of these.
+            // Count the previous hook version as a rollback target whatever its files are, because its commands may differ.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
@@ -69,15 +72,16 @@ impl Attempt {
         comparing.await.unwrap_or_default()
     }
 
-    /// Records a state that the files already have, and corrects their modes and owners. Runs no command.
+    /// Records a rendering that already matches the disk as applied, and corrects modes and owners. Runs no command.
     pub(super) async fn adopt(&mut self, prepared: Prepared) -> Result<(), ApplyError> {
         self.refresh_context();
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
-            // Another program was quicker; the next comparison sees that.
+            // Give up, because another program has just changed a file. The next comparison detects that.
             return Ok(());
         }
+
         self.replace(&mut change).await?;
         let files = self.capture(&change, &state).await?;
         self.pass(change, files).await
@@ -90,10 +94,8 @@ impl Attempt {
         prepared: Prepared,
         terms: &TrialTerms,
     ) -> Result<bool, ApplyError> {
-        let (tried, holding) = (
-            self.plan.digest_try(&prepared.digest),
-            self.record.holding.take(),
-        );
+        let tried = self.plan.digest_try(&prepared.digest);
+        let holding = self.record.holding.take();
         let state = prepared.state.clone();
         self.recovery.proven = None;
         self.save_good_files().await?;
@@ -138,7 +140,7 @@ impl Attempt {
         activation.service_lock = change.service_lock.take();
         self.print_lines();
 
-        // Read before the command, during which other programs may change them.
+        // Capture the files before the command, during which other programs may change them.
         let files = self.capture(&change, &state).await?;
         let is_due = self.record.is_command_pending;
         if is_due {
@@ -153,7 +155,7 @@ impl Attempt {
         }
 
         match self.pass(change, files).await {
-            // The service is healthy, so the guard repeats only the save.
+            // Only warn, because the service is healthy and the guard retries the save.
             Err(error) if self.plan.is_guarded() => {
                 (self.print)(Some(&self.plan.name), &format!("warning: {error}"))
             }
@@ -162,7 +164,7 @@ impl Attempt {
         Ok(is_due)
     }
 
-    /// Writes and checks the new files. A new version of a hook from a key checks the unchanged ones too.
+    /// Writes and checks the new files. For an untried version of the hook, it checks the unchanged files too.
     async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         if !self.plan.is_untried(&self.record) {
             return self.write_and_check(prepared).await;
@@ -213,7 +215,7 @@ impl Attempt {
         self.finish(change).await.and(saved)
     }
 
-    /// Saves the files that have passed, unless that is done.
+    /// Saves the last good files, if they are only in memory so far.
     pub(super) async fn save_good_files(&mut self) -> Result<(), ApplyError> {
         if let Some(files) = self.recovery.unsaved.clone() {
             let plan = Arc::clone(&self.plan);
@@ -223,18 +225,19 @@ impl Attempt {
         Ok(())
     }
 
-    /// Writes the files of a state if they are those that passed last, and runs no command. Returns whether they are.
+    /// Rewrites the files if the rendering equals the last applied one, and returns whether it did. Runs no command.
     pub(super) async fn rewrite(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
         let change = self.write_and_check(prepared).await?;
         if change.digests != self.record.files {
             return Ok(false);
         }
+
         in_thread(move || replace_all(&change.new)).await?;
         (self.print)(Some(&self.plan.name), "restored the last good files");
         Ok(true)
     }
 
-    /// Returns the files as they are, but without the edits of other programs, if the hook keeps good files.
+    /// Captures the current files for a later rollback, without external edits. Returns `None` if the hook never rolls back.
     async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
         if !self.plan.rolls_back {
             return Ok(None);
@@ -269,7 +272,7 @@ impl Attempt {
         in_thread(move || FileSet::load(&plan, &record)).await
     }
 
-    /// Returns the files that a rollback restores, unless they are those in the state directory.
+    /// Returns the in-memory rollback files, which take precedence over the saved ones.
     fn find_unsaved_files(&self) -> Option<FileSet> {
         let TrialRecovery {
             proven, unsaved, ..
@@ -296,8 +299,10 @@ impl Attempt {
 
     /// Returns whether a file differs from the last good one.
     pub(super) async fn lacks_good_files(&self) -> bool {
-        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
+
         let comparing = in_thread(move || {
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             let good = good.without_edited(&plan, &record);
@@ -308,10 +313,11 @@ impl Attempt {
 
     /// Restores the last good files, and runs no command.
     pub(super) async fn restore(&mut self) -> Result<(), ApplyError> {
-        let (plan, record) = (Arc::clone(&self.plan), self.record.clone());
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // A journal that a failed check has left would later overwrite the good files.
+            // Replay the journal of a failed check first, because it would otherwise overwrite the good files later.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))
@@ -321,7 +327,7 @@ impl Attempt {
         let mut digests = good.to_digests();
         digests.retain(|dest, _| self.record.files.contains_key(dest));
         self.record.forget_replaced(&digests);
-        // A full disk must not keep the good files from being restored.
+        // Ignore an error, because a full disk must not prevent the rollback.
         let _ = self.save().await;
 
         let plan = Arc::clone(&self.plan);
@@ -351,7 +357,7 @@ impl Attempt {
 
     async fn return_to_good_files(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
         if !std::mem::replace(&mut self.record.is_command_pending, true) {
-            // A full disk must not keep the good files from being restored.
+            // Ignore an error, because a full disk must not prevent the rollback.
             let _ = self.save().await;
         }
 
@@ -374,7 +380,7 @@ impl Attempt {
 
         if let Some(proven) = self.recovery.proven.take() {
             self.recovery.unsaved = Some(proven);
-            // The guard repeats a save that fails.
+            // Ignore an error, because the guard retries the save.
             let _ = self.save_good_files().await;
         }
         self.record.end_command();

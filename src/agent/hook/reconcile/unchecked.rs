@@ -1,4 +1,4 @@
-//! New files that are in place for the hook's `check`, and the way back to the old files.
+//! Installs new files provisionally for the hook's `check`, and restores the old files if it fails.
 //!
 //! Each old file is kept as a hard link in its own directory, so restoring it needs no disk space and changes no attribute.
 //! The journal `NAME.unchecked` lists the files. It is written before the first file is replaced, and removed before the
@@ -16,7 +16,7 @@ use super::output::{self, KEPT, NewFile, Signature, WriteError};
 use super::plan::StatePlan;
 use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
 
-/// The number of the journal's format.
+/// The version of the journal's format.
 const FORMAT: u32 = 1;
 
 /// New files that are in place provisionally. Dropping this without a commit restores the old files.
@@ -162,7 +162,7 @@ fn keep_old_file(target: &Path) -> io::Result<OldFile> {
 }
 
 fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
-    // A reboot removes directories in /run.
+    // Restore nothing if the directory is gone, as in /run after a reboot.
     let Some(target) = output::open(dest)? else {
         return Ok(());
     };
@@ -177,7 +177,7 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
         },
     }
 
-    // The link remains if the file was never replaced, or if it is a mount point.
+    // Remove the kept link, which still exists if the file was never replaced or is a mount point.
     remove_if_exists(&kept)?;
     sync_directory_of(&target)
 }

@@ -1,4 +1,4 @@
-//! The versions of a hook from a key: the one that runs, the one in the store, and the one that last passed on this host.
+//! Version changes of a hook that is defined in a key: the running, the stored, and the last successful version may differ.
 //!
 //! The hook reads its own key together with its other keys, and acts only while that key has its own text. Until it has passed,
 //! it keeps the rollout of the previous version, whose commands also serve for a rollback.
@@ -22,12 +22,12 @@ pub(super) enum UntriedSteps {
     None,
     /// The checks and `verify`, which leave the service alone.
     Checks,
-    /// The command too.
+    /// The checks, the command and `verify`.
     Command,
 }
 
 impl StatePlan {
-    /// Returns its subjects, followed by that of its own key unless they include it.
+    /// Returns the hook's subjects, plus the key that defines the hook if they do not already cover it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -48,18 +48,18 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether a detached hook must assume that its key has another version by now.
+    /// Returns whether a hook that cannot watch its defining key must assume that a newer version is stored there.
     pub(super) async fn may_be_replaced(&self, client: &Client) -> bool {
         let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
             return false;
         };
 
-        // A version that has not passed here may have failed elsewhere, and this host would not see the undo.
+        // Distrust a version that has not passed here: it may have failed elsewhere, and this host would not see it reverted.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
 
-        // The host may have got its permission back.
+        // Try to read the key, because the host may have regained its permission.
         let subject = Subject {
             api: source.api,
             key: source.key.clone(),
@@ -87,7 +87,7 @@ impl StatePlan {
             .to_owned()
     }
 
-    /// Returns the version that last passed on this host, if that is another one.
+    /// Returns the hook version that last passed on this host, if it differs from this version.
     pub(in crate::agent::hook) fn read_previous_version(&self) -> Option<Hook> {
         let present = self.hook.source.as_ref()?;
         let passed = RenderRecord::peek(&self.state).hook?;
@@ -101,7 +101,10 @@ impl StatePlan {
     /// Adds the safeguards of the previous version, so that a change cannot escape them by removing them.
     pub(in crate::agent::hook) fn succeed(&mut self, previous: Self) {
         if let Some(limit) = previous.at_once {
-            self.at_once = Some(self.at_once.map_or(limit, |own| own.min(limit)));
+            self.at_once = Some(
+                self.at_once
+                    .map_or(limit, |configured| configured.min(limit)),
+            );
             self.rollout_subject = previous.subject.clone();
         }
 
@@ -110,7 +113,7 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether it has passed with safeguards of the previous version, and so must start again without them.
+    /// Returns whether the hook has passed with safeguards inherited from its previous version, and must restart without them.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -118,12 +121,12 @@ impl StatePlan {
         has_inherited && !self.is_untried(record)
     }
 
-    /// Returns whether it is from a key, and this version has yet to pass on this host.
+    /// Returns whether the hook is defined in a key, and this version has yet to pass on this host.
     pub(super) fn is_untried(&self, record: &RenderRecord) -> bool {
         self.hook.source.is_some() && self.hook.source != record.hook
     }
 
-    /// Returns the plan of the version that last passed, until this one has.
+    /// Returns the plan of the last successful version, or `None` once this version has passed.
     pub(super) fn find_previous(&self, record: &RenderRecord) -> Option<&Self> {
         if self.is_untried(record) {
             self.previous.as_deref()
@@ -132,7 +135,7 @@ impl StatePlan {
         }
     }
 
-    /// Returns the plan for a return to the last good files: these paths, with the commands that have passed with those files.
+    /// Returns the plan for a rollback: this version's paths, with the commands that passed with the last good files.
     pub(super) fn for_rollback(self: &Arc<Self>, record: &RenderRecord) -> Arc<Self> {
         let Some(previous) = self.find_previous(record) else {
             return Arc::clone(self);
@@ -170,7 +173,7 @@ fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
             .find(|earlier| earlier.dest == template.dest)
     };
 
-    // Only a restart shows whether the service can still read its files.
+    // Run the command after a change of mode or owner, because only a restart shows whether the service can read its files.
     let has_other_access = new.templates.iter().any(|template| {
         find_old(template)
             .is_some_and(|earlier| earlier.mode != template.mode || earlier.owner != template.owner)

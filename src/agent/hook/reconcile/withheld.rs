@@ -1,4 +1,4 @@
-//! The services that a hook keeps from being announced, from one attempt to the next until `verify` passes.
+//! Keeps a hook's services from being announced, across attempts, until `verify` passes.
 
 use std::io;
 

@@ -12,7 +12,7 @@ use crate::client::report::read_own_report;
 use crate::fleet::report::{StepFailure, StepOutput, bound_output};
 use crate::fleet::rollout::{ListedHalt, View, matches_service_name};
 
-/// The steps whose failure a service may explain. The others fail before it has seen the files.
+/// The steps whose failure report includes the service's journal. Other steps fail before the service sees the files.
 const STEPS_WITH_JOURNAL: [&str; 5] = [
     "command",
     "verify",
@@ -25,7 +25,7 @@ const STEPS_WITH_JOURNAL: [&str; 5] = [
 pub(super) struct CauseContext {
     /// The start of the last change or of the hook, in seconds since 1970. Earlier journal lines are about other files.
     pub(super) since: u64,
-    /// The keys whose files are in place and have passed.
+    /// The version of the keys whose files are in place and have passed.
     pub(super) passed: Option<View>,
     /// Whether the last change could not begin because of this host, whatever the keys were.
     pub(super) is_host_at_fault: bool,

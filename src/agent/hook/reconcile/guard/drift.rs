@@ -14,7 +14,7 @@ impl Guard {
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 
-        // A held hook, which has no rendering, leaves all manual changes.
+        // Correct nothing without a rendering, because a hook on hold must leave manual changes alone.
         if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
             return;
         }

@@ -20,20 +20,20 @@ const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 pub(super) struct EditedVerify {
     due: Instant,
     backoff: Backoff,
-    /// The reason why it has failed with files that had passed.
+    /// The reason why the edited `verify` fails with the last good files.
     failure: Option<String>,
 }
 
 impl EditedVerify {
     /// Returns the edit that a starting hook has to try, if there is one.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        // A hook from a key tries its `verify` in a turn.
+        // Skip unguarded hooks, which have no `verify`, and hooks that are defined in keys, which test it during a turn.
         if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
         }
 
-        // Releases before 0.4.0 have recorded no digest, and an upgrade must run nothing.
+        // Treat a missing digest as unedited, because releases before 0.4.0 recorded none and an upgrade must run nothing.
         let present = digest_verify(plan);
         let is_edited = record
             .verified
@@ -53,7 +53,7 @@ impl EditedVerify {
 }
 
 impl Guard {
-    /// Returns the time of the next try. There is none while the files are to change, because the edit may be meant for the new ones.
+    /// Returns when to run the edited `verify` next. Returns `None` while a change is pending, since the edit may need its files.
     pub(super) fn find_verify_due(&self) -> Option<Instant> {
         if !self.machine.is_current() || self.is_held {
             return None;

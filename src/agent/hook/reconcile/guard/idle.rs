@@ -1,4 +1,4 @@
-//! The wait of a hook with `rollout` that is up to date. It repeats its step only if the result may be another one.
+//! Idle waiting for an up-to-date hook with `rollout`. The hook reports again only if the cluster's response may differ.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::agent::services::list_reported;
 use crate::client::report::read_own_report;
 use crate::fleet::rollout::{Gap, TurnNews};
 
-/// The longest wait for news. A member responds after 10 minutes.
+/// The timeout of an idle watch. It exceeds the 10 minutes after which a member responds anyway.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
 
 /// The interval at which the services of this host are compared with those of the last step.
@@ -19,7 +19,7 @@ const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
 /// The shortest time until a failed watch is reported.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The end of a wait.
+/// The reason why a wait has ended.
 enum Wakeup {
     Due,
     News(Box<TurnNews>),
@@ -27,7 +27,7 @@ enum Wakeup {
 }
 
 impl Guard {
-    /// Waits until a time or for news, which the machine gets. Cancel safe.
+    /// Waits for the deadline or for a turn update, and passes an update to the state machine. Cancel safe.
     pub(super) async fn wait_for_news(&mut self, until: Option<Instant>) {
         let services = self.turn.reported_services.take();
         let wakeup = match services {
@@ -49,17 +49,17 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // Only a local daemon ends the watch when its member is lost.
+        // Require a local daemon, because only a daemon ends the watch when its member is lost.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // With each step, the members look for keys that the hook may not read.
+        // Keep reporting if read access is partial, because the members check for unreadable keys at each report.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
         has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
     }
 
-    /// Makes one long watch. A member up to 0.3.0 ends it after 30 s, and so still gets every repetition.
+    /// Runs one long watch. Members up to 0.3.0 end it after 30 s, so they still receive the periodic reports.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {

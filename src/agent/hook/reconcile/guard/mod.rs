@@ -1,4 +1,4 @@
-//! The engine of a hook by state: carries out what [`Machine`] decides, one action at a time. Nothing else changes its files or runs its command.
+//! Executes the actions of a state-based hook's [`Machine`], one at a time. Nothing else changes its files or runs its command.
 
 mod cause;
 mod drift;
@@ -49,15 +49,15 @@ pub(super) struct Guard {
     attempt: Attempt,
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<File>>>,
-    /// The files as the last change has left them, which need no repair; none during a change.
+    /// The metadata of the files after the hook's last change, so that its writes do not count as drift. `None` during a change.
     pub(super) own_writes: watch::Sender<Option<Signature>>,
-    /// None without `rollout`.
+    /// The hook's membership in its rollout; `None` without `rollout`.
     registration: Option<Registration>,
     turn: TurnContext,
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The last request for a confirmation, which a new rendering answers.
+    /// The number of the cluster's latest confirmation request. A new number triggers a rendering.
     probe: watch::Sender<u64>,
     /// Whether a file was missing at the start, and no command has run since.
     began_without_files: bool,
@@ -123,7 +123,8 @@ impl Guard {
 
     /// Follows the renderings until the shutdown, or a failure that stops the hook. Returns the exit code.
     pub(super) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
-        let (mut stage, mut targets) = (self.attempt.stage.clone(), self.targets.clone());
+        let mut stage = self.attempt.stage.clone();
+        let mut targets = self.targets.clone();
         self.attempt.inherit_lease();
 
         loop {
@@ -132,20 +133,25 @@ impl Guard {
                 self.probe
                     .send_if_modified(|probe| std::mem::replace(probe, news.probe) != news.probe);
             }
+
             if targets.has_changed().unwrap_or(false) {
                 let latest = targets.borrow_and_update().clone();
-                latest.into_iter().for_each(|one| self.accept(one));
+                if let Some(latest) = latest {
+                    self.accept(latest);
+                }
                 self.observe().await;
             } else if self.turn.deferred.is_some() && !self.attempt.record.has_never_passed() {
                 self.prepared = self.turn.deferred.take();
                 self.observe().await;
             }
+
             if feed.borrow_and_update().outage.is_some() || self.is_held {
                 self.machine.undo_interrupted();
             }
             if *stage.borrow_and_update() == Stage::Retiring || self.is_stranded() {
                 self.machine.abandon();
             }
+
             Box::pin(self.repair()).await;
             Box::pin(self.note_drift()).await;
             self.attempt.release_unless_pending();
@@ -163,8 +169,8 @@ impl Guard {
             self.note_passed_sources().await;
 
             let mut action = self.machine.next(Instant::now());
-            if matches!(&action, Action::Send(request) if matches!(request.step, RolloutStep::Ask { .. }))
-            {
+            let asks_for_turn = matches!(&action, Action::Send(request) if matches!(request.step, RolloutStep::Ask { .. }));
+            if asks_for_turn {
                 if self.is_stale(&feed.borrow()) {
                     action = Action::Wait(Some(Instant::now() + STALE_PAUSE));
                 } else if self.needs_survey() && *stage.borrow() < Stage::Stopping {
@@ -172,6 +178,7 @@ impl Guard {
                     continue;
                 }
             }
+
             if let Action::Wait(until) = &mut action
                 && let Err(error) = self.attempt.save_good_files().await
             {
@@ -182,10 +189,12 @@ impl Guard {
                     .chain([Instant::now() + SAVE_PAUSE])
                     .min();
             }
+
             if !matches!(action, Action::Save(_)) {
                 self.show(matches!(action, Action::Send(_) | Action::Wait(_)));
             }
-            // A hook that ends still saves and reports what has happened.
+
+            // When the hook is ending, begin nothing new, but still save and report what has happened.
             let is_ending = self.is_ending(&action);
             let may_be_stranded = self.has_interrupted_version();
             match action {
@@ -249,13 +258,14 @@ impl Guard {
             && is_saved()
     }
 
-    /// Takes a new rendering.
+    /// Makes a new rendering the target, unless it is on hold or equals the deferred rendering.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
         }
         self.turn.sources.clone_from(&latest.sources);
         self.is_held = latest.hold.is_some();
+
         let deferred = self.turn.deferred.take();
         if deferred.is_some_and(|old| old.state == latest.state && old.digest == latest.digest) {
             self.turn.deferred = Some(latest);
@@ -267,7 +277,7 @@ impl Guard {
     /// Returns whether the rendering is from before an outage. A restore may have removed its state, and the halt of that state.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
-        feed.outage.is_some() || latest.is_some_and(|one| one.index < feed.start)
+        feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
     }
 
     /// Tells the machine what is on the disk, and which state is wanted.
@@ -277,6 +287,7 @@ impl Guard {
             self.machine.describe(self.to_facts(), Instant::now());
             self.machine.hold();
         }
+
         let Some(prepared) = self.prepared.clone() else {
             return;
         };
@@ -286,6 +297,7 @@ impl Guard {
             content: self.attempt.plan.digest_try(&prepared.digest),
             gap: prepared.gap,
         };
+
         let has_passed =
             self.find_intact().and_then(|passed| passed.digest.as_ref()) == Some(&prepared.digest);
         let Comparison {
@@ -296,7 +308,7 @@ impl Guard {
         } = if self.attempt.plan.is_guarded() {
             self.attempt.compare(&prepared).await
         } else {
-            // It needs no permission, and applying a state that it has does nothing.
+            // Skip the comparison, because an unguarded hook needs no turn and reapplying its current state does nothing.
             Comparison::default()
         };
 
@@ -306,6 +318,7 @@ impl Guard {
         if is_current && let Err(error) = self.attempt.adopt(prepared).await {
             self.print(&format!("warning: {error}"));
         }
+
         self.machine.describe(self.to_facts(), Instant::now());
         self.machine.observe(Target {
             view,
@@ -314,6 +327,7 @@ impl Guard {
             can_roll_back: can_roll_back
                 || can_remove && self.turn.liveness == ServiceLiveness::Live,
         });
+
         if std::fs::remove_file(self.attempt.plan.retry_path()).is_ok() {
             self.machine.retry();
         }
@@ -327,9 +341,10 @@ impl Guard {
 
     async fn save(&mut self, progress: Progress) {
         if !self.attempt.plan.is_guarded() {
-            // Its progress follows from whether the command is pending.
+            // Save nothing, because an unguarded hook's progress follows from whether its command is pending.
             return self.machine.saved(Ok::<_, String>(()), Instant::now());
         }
+
         self.attempt.record.progress = Some(progress);
         let saved = self.attempt.save().await.map_err(|error| self.fail(&error));
         self.machine.saved(saved, Instant::now());
@@ -355,6 +370,7 @@ impl Guard {
             Ok(terms) => self.attempt.try_state(prepared, &terms).await,
             Err(error) => Err(error),
         };
+
         let has_written = matches!(result, Ok(true)) || self.attempt.record.is_command_pending;
         let written = has_written.then(|| self.attempt.plan.signature_of_files());
         self.own_writes
@@ -410,6 +426,7 @@ impl Guard {
         if self.attempt.record.is_command_pending {
             return Outcome::Failed(reason);
         }
+
         self.attempt.record.services.clear();
         if error.is_of_disk() {
             Outcome::Unable(reason)
@@ -430,6 +447,7 @@ impl Guard {
                 result => result.map_err(|error| self.fail(&error)),
             }
         };
+
         if result.is_ok() {
             self.keep_passed(None);
         }
@@ -439,7 +457,8 @@ impl Guard {
     }
 
     fn begin(&mut self) {
-        (self.passed, self.began_without_files) = (None, false);
+        self.passed = None;
+        self.began_without_files = false;
         self.attempt.refresh_context();
         self.update(|status| status.running_since = Some(status::now()));
     }

@@ -1,4 +1,4 @@
-//! The hook's progress with the changes of its keys, from which the coordinator decides their outcomes.
+//! Reports how far the hook has applied key changes. The coordinator derives each change's outcome from these reports.
 
 use super::Guard;
 use crate::agent::hook::reconcile::digest::digest;
@@ -15,13 +15,13 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // An edit that leaves the files as they are runs no command, so a typo in one shows only at the next change.
+        // Count commands that have never run as an edit, because a typo in them shows only at the next key change.
         let has_untried_commands = record
             .commands
             .as_ref()
             .is_some_and(|passed| *passed != self.digest_commands());
 
-        // A fault of the host says nothing about the keys.
+        // Report a host fault as an inability instead of a failure, so that the keys are not blamed.
         let mut failure = self.find_failure();
         let mut inability = self.machine.find_inability().cloned();
         if self.cause.is_host_at_fault
@@ -52,7 +52,7 @@ impl Guard {
         });
     }
 
-    /// Reports the end of an attempt with the keys of an index. The next one may begin before the hook is ever up to date.
+    /// Reports the outcome of the attempt for `index` at once, because the next attempt may begin before the hook is up to date.
     pub(super) fn end_attempt(&self, index: u64, outcome: &Outcome) {
         self.update_progress(|progress| match outcome {
             Outcome::Passed => {
@@ -66,7 +66,7 @@ impl Guard {
         });
     }
 
-    /// Records that the hook's present file and templates have passed, if they have.
+    /// Saves the digest of the hook file and its templates, once they have been applied successfully.
     pub(super) async fn note_passed_sources(&mut self) {
         let present = &self.turn.sources.digest;
         let has_passed = self.machine.is_current() && self.edited_verify.is_none() && !self.is_held;

@@ -1,4 +1,4 @@
-//! Putting the last good files back without a turn.
+//! Restores the last good files without waiting for a rollout turn.
 
 use super::Guard;
 use crate::agent::hook::reconcile::apply::ApplyError;
@@ -11,12 +11,16 @@ impl Guard {
         if self.is_held {
             return self.replace_lost_files().await;
         }
-        if self.is_unchecked
-            && self.machine.news().is_some()
-            && matches!(
+
+        let is_blocked = || {
+            matches!(
                 self.machine.status(),
                 Status::Waiting(_) | Status::RolledBack(_)
             )
+        };
+        if self.is_unchecked
+            && self.machine.news().is_some()
+            && is_blocked()
             && self.claims.get().is_some()
             && !self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -27,6 +31,7 @@ impl Guard {
             }
             self.is_unchecked = false;
         }
+
         self.keep_good_files().await;
     }
 
@@ -44,12 +49,14 @@ impl Guard {
         if !is_restored {
             return Ok(());
         }
+
         self.owes_command = true;
         let was_lost_at_start = std::mem::take(&mut self.began_without_files);
         let is_down = match self.attempt.probe_service().await {
             Some(passes) => !passes,
             None => was_lost_at_start && !self.has_announced_service().await,
         };
+
         if is_down && !self.machine.is_drained() {
             self.begin();
             let result = self.attempt.restart(&self.to_terms()).await;
@@ -76,15 +83,16 @@ impl Guard {
         {
             return;
         }
+
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
-            // The command needs a turn, which no host gets for a halted state.
+            // Only the files are restored here, because the command needs a turn and a halted rollout grants none.
             self.print(&format!("warning: {error}"));
         }
     }
 
-    /// Puts the last good files of a held hook back if one is lost, as in `/run` by a reboot. Like a new host, it needs no turn.
+    /// Rolls back, without a turn, if a file is lost (as in `/run` after a reboot) while the hook holds back its rendering.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back
@@ -95,6 +103,7 @@ impl Guard {
         {
             return;
         }
+
         self.begin();
         let result = self.attempt.roll_back(&self.to_terms()).await;
         if let Err(error) = result.and(self.attempt.save().await) {

@@ -1,4 +1,4 @@
-//! The status of the machine, for `hook status` and the log.
+//! Reports the rollout state machine's status to `hook status` and the log.
 
 use super::Guard;
 use crate::agent::hook::status::{self, Failing};
@@ -7,7 +7,7 @@ use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{ListedBlocker, Obstacle};
 
 impl Guard {
-    /// Reports the status of the machine.
+    /// Publishes the state machine's status, and logs it if it has changed.
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
@@ -18,9 +18,13 @@ impl Guard {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
             _ => Some(self.attempt.record.index).filter(|index| *index > 0 && !self.is_held),
         };
+
         self.update(|status| {
-            (status.index, status.rolled_back) = (index, None);
-            (status.queued, status.halted) = (None, None);
+            status.index = index;
+            status.rolled_back = None;
+            status.queued = None;
+            status.halted = None;
+
             let failing = status.failing.take();
             match &now {
                 Status::UpToDate if self.attempt.recovery.unsaved.is_some() => {
@@ -55,7 +59,8 @@ impl Guard {
                     });
                 }
             }
-            // The hook is not up to date while it waits for its keys, or for its first response.
+
+            // Do not show the hook as up to date while it waits for its keys, or for the cluster's first response.
             if now == Status::Changing && self.prepared.is_none() {
                 status.index = None;
             } else if now == Status::Changing && is_asking && self.registration.is_some() {
@@ -68,7 +73,7 @@ impl Guard {
             self.confirm_applied();
         }
 
-        // The blocker can change while the obstacle stays the same.
+        // Log a new blocker too, because it can change while the status stays the same.
         let has_new_wait = self.find_blocker(&now).is_some() && self.read_wait() != wait_before;
         if has_new_wait || self.shown.as_ref() != Some(&now) {
             self.print_status(&now);
@@ -96,7 +101,7 @@ impl Guard {
         self.machine.blocker()
     }
 
-    /// Returns the cause of the wait that the status shows.
+    /// Returns the currently published reason why the hook is queued.
     fn read_wait(&self) -> Option<String> {
         self.notify
             .update(&self.attempt.plan.name, |status| status.queued.clone())
@@ -112,6 +117,7 @@ impl Guard {
             Some(registration) => format_resume(&registration.group),
             None => format!("etcdctl hook retry {name}"),
         };
+
         match status {
             Status::RolledBack(_) => {
                 self.print(&format!(

@@ -1,4 +1,4 @@
-//! The parts of a hook with `rollout`: its steps and its watch, and what it must know before a turn.
+//! The guard's side of a rollout: it reports steps to the cluster, watches for its turn, and probes the service beforehand.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -24,26 +24,26 @@ use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews}
 /// The longest wait for a response that delays a rollback.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The longest wait for news. A member responds after 30 s.
+/// The timeout of a watch for turn updates. It exceeds the 30 s after which a member responds anyway.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The shortest time between two watches without news.
+/// The minimum interval between two watches that return no update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The hold without `healthy-for`, until one host has passed with the same files.
+/// The default of `healthy-for`. It applies until one host has passed with the same files.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
-/// The time for which a service that was found down counts as down.
+/// The time after which a service that was found down is probed again.
 const SURVEY_LIFETIME: Duration = Duration::from_secs(2);
 
-/// The service of a hook that has never passed.
+/// The state of the service before the hook's first successful run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum ServiceLiveness {
     #[default]
     Down,
-    /// It may be running, so it needs a turn.
+    /// The service may be running, so changing it needs a turn.
     Unknown,
-    /// It runs without the hook's files, so a rollback removes them.
+    /// The service runs without the hook's files, so a rollback removes them.
     Live,
 }
 
@@ -53,7 +53,7 @@ pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
     pub(super) liveness: ServiceLiveness,
     surveyed_at: Option<Instant>,
-    /// The services in the step that has just reported the host as up to date.
+    /// The services that were listed in the latest `Applied` step.
     pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<StepFailure>,
@@ -61,12 +61,12 @@ pub(super) struct TurnContext {
     was_failing: Option<bool>,
     /// The halted rendering, while a new host applies the last state that passed instead.
     pub(super) deferred: Option<Prepared>,
-    /// Whether that state could not be read.
+    /// Whether the rollout's last good state could not be read, or does not fit this version of the hook.
     pub(super) lacks_last_good: bool,
 }
 
 impl TurnContext {
-    /// Creates it for a hook that may report a failure before its first rendering.
+    /// Creates the context. Checks the sources at once, because the hook may report a failure before its first rendering.
     pub(super) fn new(plan: &StatePlan) -> Self {
         Self {
             sources: plan
@@ -86,7 +86,7 @@ impl Guard {
                 .plan
                 .watched_subjects()
                 .into_iter()
-                .map(|one| one.key)
+                .map(|subject| subject.key)
                 .collect(),
             source_keys: self.attempt.plan.hook.list_source_keys(),
             file: self.turn.sources.digest.clone(),
@@ -101,11 +101,15 @@ impl Guard {
         }
     }
 
-    /// Returns the terms of a rollback, which has no hold.
+    /// Returns the terms of a rollback, which does not wait for `healthy-for`.
     pub(super) fn to_terms(&self) -> TrialTerms {
         let has_rule = self.machine.news().is_some();
-        let present = self.turn.deferred.as_ref().or(self.prepared.as_ref());
-        let present = present.filter(|_| has_rule || self.registration.is_none());
+        let present = if has_rule || self.registration.is_none() {
+            self.turn.deferred.as_ref().or(self.prepared.as_ref())
+        } else {
+            None
+        };
+
         TrialTerms {
             is_rollback: true,
             granted: self
@@ -119,7 +123,7 @@ impl Guard {
             confirmation: None,
             hold: Duration::ZERO,
             is_exclusive: has_rule,
-            renderings: present.map(|one| (self.targets.clone(), one.digest.clone())),
+            renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),
         }
     }
 
@@ -163,7 +167,7 @@ impl Guard {
         })
     }
 
-    /// Adds the affected services that are announced now to those that an unfinished change owes.
+    /// Adds the affected services that are announced now to the record's list of services that must return after the change.
     async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
         let plan = &self.attempt.plan;
         let report = match read_complete_report(&self.attempt.client).await {
@@ -188,7 +192,8 @@ impl Guard {
         for warning in &warnings {
             self.print(&format!("warning: {warning}"));
         }
-        // Show them in `doctor` too, because a misspelt name leaves an announced service unprotected.
+
+        // Show the warnings in `doctor` too, because a misspelt name leaves an announced service unprotected.
         if !announcers.is_empty() {
             self.update(|status| status.unknown_services = warnings);
         }
@@ -214,7 +219,7 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether a first run must look at its service before it asks.
+    /// Returns whether a hook that has never passed must probe its service before it requests a turn.
     pub(super) fn needs_survey(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -229,7 +234,8 @@ impl Guard {
     pub(super) async fn survey(&mut self) {
         let attempt = &self.attempt;
         let has_rule = self.machine.news().is_some()
-            || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(own)) if !own.has_rule);
+            || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(records)) if !records.has_rule);
+
         if has_rule {
             let passes = attempt.probe_service().await;
             if passes == Some(true) || self.has_announced_service().await {
@@ -242,10 +248,11 @@ impl Guard {
             }
             self.observe().await;
         }
+
         self.turn.surveyed_at = Some(Instant::now());
     }
 
-    /// Waits for news; none if the watch has failed. Never returns below cluster version 5.
+    /// Waits for a turn update, and returns `None` if the watch fails. Never returns below cluster version 5.
     pub(super) async fn watch_turn(&self) -> Option<TurnNews> {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {
@@ -270,20 +277,21 @@ impl Guard {
             if news.as_ref().is_some_and(|news| news.differs_from(known)) {
                 return news;
             }
+
             sleep_until(earliest.into()).await;
             news?;
         }
     }
 
-    /// Sends a step, with the details that the machine does not have.
+    /// Sends a rollout step to the cluster, after adding the details that the state machine does not know.
     pub(super) async fn take_step(&mut self, mut request: Request) {
         let facts = request.hook.get_or_insert_default();
         let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         match &request.step {
-            // The report of this host reaches the members later.
+            // List the services in the request, because this host's regular report reaches the members later.
             RolloutStep::Ask { .. } => {
                 let services = list_announced(&self.attempt.client).await;
-                facts.services = services.into_iter().map(|one| one.key).collect();
+                facts.services = services.into_iter().map(|service| service.key).collect();
             }
             RolloutStep::Failed { .. } => self.describe_failure(facts),
             RolloutStep::Applied { view }
@@ -315,6 +323,7 @@ impl Guard {
             }
             RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }
+
         self.send(&request).await;
         if is_ask
             && matches!(
@@ -328,7 +337,7 @@ impl Guard {
 
     /// Adds the details of the last failure to a step.
     fn describe_failure(&self, facts: &mut HookFacts) {
-        // A restarted hook no longer has them, so the cluster keeps those that it was sent before.
+        // Send no details after a restart, which loses them. The cluster then keeps the details that it already has.
         if let Some(failure) = &self.turn.failure {
             facts.failed_step.clone_from(&failure.step);
             facts.was_failing = self.turn.was_failing;
@@ -342,6 +351,7 @@ impl Guard {
         } else {
             REQUEST_TIMEOUT
         };
+
         let client = &self.attempt.client;
         let response = match &self.registration {
             Some(Registration { group, .. }) => {
@@ -359,28 +369,34 @@ impl Guard {
             }
             None => Err(String::from("the hook has no `rollout`")),
         };
+
         if response.is_err() {
             client.reload_credentials();
         }
         self.machine.responded(response, Instant::now());
     }
 
-    /// Makes the last state that passed the target of a new host whose present state is halted.
+    /// Switches a new host to the rollout's last good state, because the rollout of the current state is halted.
     async fn fall_back(&mut self) {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
             self.prepared = Some(present);
-            // The earlier state is halted too by now.
+            // Pause before trying again, because the fallback state has been halted too.
             tokio::time::sleep(WATCH_PAUSE).await;
             return self.observe().await;
         }
+
         let good = self.machine.news().and_then(|news| news.last_good.clone());
-        let (plan, client) = (&self.attempt.plan, &self.attempt.client);
-        // A command without templates would read the halted keys itself.
-        let Some(good) = good.filter(|_| plan.has_templates() && self.claims.get().is_some())
-        else {
+        let plan = &self.attempt.plan;
+        let client = &self.attempt.client;
+        let Some(good) = good else {
             return;
         };
+        // Do not fall back without templates, because the command would read the halted keys itself.
+        if !plan.has_templates() || self.claims.get().is_none() {
+            return;
+        }
+
         let Some(tree) = read_past(client, &plan.watched_subjects(), &good).await else {
             self.turn.lacks_last_good = true;
             return;
@@ -390,7 +406,7 @@ impl Guard {
             return;
         }
 
-        // The rendering reports its error.
+        // Ignore an error here, because the rendering reports it.
         let _ = look_up_host(plan, &tree, client).await;
         let prepared = prepare(Arc::clone(plan), Arc::new(tree), Ok(())).await;
         if prepared.files.is_ok() && prepared.hold.is_none() {

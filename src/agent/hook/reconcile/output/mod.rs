@@ -28,7 +28,7 @@ const UNDO: &str = ".etcd-undo-";
 /// The prefix of the name under which an old file stays until the hook's check has passed.
 pub(super) const KEPT: &str = ".etcd-kept-";
 
-/// A file as it should be.
+/// The desired content, mode and owner of an output file.
 #[derive(Clone, Debug)]
 pub(super) struct Rendered {
     pub(super) dest: PathBuf,
@@ -40,7 +40,7 @@ pub(super) struct Rendered {
 /// The difference between a file on disk and the rendered one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
-    /// It does not exist, or has another content.
+    /// The file is missing, or its content differs.
     Content,
     /// Only its permissions or its owner differ.
     Attributes,
@@ -57,8 +57,11 @@ pub(super) struct WriteError {
 
 impl WriteError {
     pub(super) fn new(path: &Path, error: io::Error) -> Self {
-        let (verb, path) = ("write", path.to_owned());
-        Self { verb, path, error }
+        Self {
+            verb: "write",
+            path: path.to_owned(),
+            error,
+        }
     }
 
     pub(super) fn restoring(path: &Path, error: io::Error) -> Self {
@@ -73,22 +76,25 @@ impl WriteError {
     }
 
     pub(super) fn reading(path: &Path, error: io::Error) -> Self {
-        let (verb, path) = ("read", path.to_owned());
-        Self { verb, path, error }
+        Self {
+            verb: "read",
+            path: path.to_owned(),
+            error,
+        }
     }
 }
 
-/// A new file beside the one it will replace. It is removed if it does not replace it.
+/// A temporary file beside the file that it will replace. It is removed on drop, unless it has been installed.
 #[derive(Debug)]
 pub(super) struct NewFile {
     pub(super) dest: PathBuf,
-    /// A path through the descriptor of `old`, so it must be dropped first.
+    /// The temporary path. It uses the directory descriptor of `old`, so it must be dropped first.
     temporary: TempPath,
-    /// The old file, in a directory that no user can exchange any more.
+    /// The old file, addressed through its open directory so that no user can swap that directory.
     pub(super) old: Target,
     /// The digest of the old file; empty for a link or a very long file, and none if there is no old file.
     pub(super) old_digest: Option<String>,
-    /// Whether the old file replaces the backup.
+    /// Whether the old file is saved as the new backup.
     pub(super) is_backed_up: bool,
     /// The warning that the old file is a link.
     pub(super) link_warning: Option<String>,
@@ -96,10 +102,10 @@ pub(super) struct NewFile {
     pub(super) unsynced: Option<fs::File>,
 }
 
-/// A new file under the name that its check sees, which has the extension of the file. It is removed when this is dropped.
+/// A new file under a temporary name that keeps its extension, for the check command. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
-    /// The same file through the descriptor of its directory, so it must be dropped first.
+    /// The file's path through the descriptor in `_directory`, so it must be dropped first.
     temporary: TempPath,
     _directory: Target,
     is_copy: bool,
@@ -128,19 +134,22 @@ impl Rendered {
             }
             Err(error) => return Err(failed(error)),
         };
+
         if found.is_dir() {
             return Err(failed(io::ErrorKind::IsADirectory.into()));
         }
         if !found.is_file() && !found.is_symlink() {
             return Err(failed(io::Error::other("not a regular file")));
         }
-        // A symbolic link is replaced and not followed.
+
+        // Count a symbolic link as different, because it is replaced and never followed.
         if !found.is_file()
             || found.len() != self.content.len() as u64
             || read_file(&dest).map_err(failed)? != self.content.as_bytes()
         {
             return Ok(Some(Difference::Content));
         }
+
         let differs = !has_attributes(&found, self.mode, self.owner);
         Ok(differs.then_some(Difference::Attributes))
     }
@@ -150,7 +159,7 @@ impl Rendered {
         correct_attributes(&self.dest, self.mode, self.owner)
     }
 
-    /// Writes the new file beside the old one, with its permissions and owner, and sync it.
+    /// Writes the new file beside the old one, sets its permissions and owner, and syncs it.
     ///
     /// # Errors
     ///
@@ -219,12 +228,13 @@ pub(super) fn correct_attributes(
             return Ok(());
         }
 
-        // A user may have linked someone else's file here.
+        // Refuse hard links, because a user may have linked someone else's file here.
         if found.nlink() > 1 {
             return Err(io::Error::other(
                 "its `mode` and `owner` would also apply to its other hard links; remove the file",
             ));
         }
+
         let present = Attributes::from_metadata(&found, Chown::Required);
         override_attributes(present, mode, owner)
             .apply(&file)
@@ -272,10 +282,10 @@ pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
 }
 
 impl NewFile {
-    /// Gives the file the name for its check; with a `directory`, copies it there instead.
+    /// Renames the new file so that its check sees the real extension. With a `directory`, copies the file there instead.
     pub(super) fn begin_check(&self, directory: Option<&Path>) -> io::Result<CheckedFile> {
         let path = match directory {
-            // Files of several directories may have the same name.
+            // Include a digest of the path, because files in different directories may have the same name.
             Some(directory) => beside(
                 &directory.join(self.dest.file_name().unwrap_or_default()),
                 &format!(
@@ -285,16 +295,17 @@ impl NewFile {
             ),
             None => beside(&self.dest, NEW),
         };
+
         let target = open(&path)?.ok_or_else(|| missing_directory(&path))?;
-        let (temporary, is_copy) = (
-            atomic_file::reserve(target.to_path_buf())?,
-            directory.is_some(),
-        );
+        let temporary = atomic_file::reserve(target.to_path_buf())?;
+
+        let is_copy = directory.is_some();
         if is_copy {
             copy(&self.temporary, &temporary)?;
         } else {
             fs::rename(&self.temporary, &temporary)?;
         }
+
         Ok(CheckedFile {
             path,
             temporary,
@@ -371,6 +382,7 @@ pub(super) fn rename_all(files: &[NewFile]) -> Result<(), WriteError> {
         let Err(error) = file.replace() else {
             continue;
         };
+
         for replaced in files.iter().take(index) {
             replaced.restore().map_err(|error| replaced.error(error))?;
         }
@@ -379,7 +391,7 @@ pub(super) fn rename_all(files: &[NewFile]) -> Result<(), WriteError> {
     Ok(())
 }
 
-/// Syncs open files or directories, each of which belongs to the rendered file at a path.
+/// Syncs open files or directories. Each is paired with the destination path that its error names.
 pub(super) fn sync_each(files: Vec<(PathBuf, fs::File)>) -> Result<(), WriteError> {
     files.into_iter().try_for_each(|(dest, file)| {
         file.sync_all()
@@ -390,7 +402,7 @@ pub(super) fn sync_each(files: Vec<(PathBuf, fs::File)>) -> Result<(), WriteErro
 /// Metadata that changes whenever a file is changed, replaced or removed.
 pub(super) type Signature = Vec<Option<[u64; 4]>>;
 
-/// Returns the signature of some files.
+/// Returns the inode, size and ctime of each file, for detecting changes.
 pub(super) fn signature(paths: &[PathBuf]) -> Signature {
     let of_file = |path: &PathBuf| {
         let found = fs::symlink_metadata(path).ok()?;
@@ -414,6 +426,7 @@ pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
         Err(error) if atomic_file::is_mount_point(to, &error) => {}
         renamed => return renamed,
     }
+
     let source = open_file(from)?;
     let attributes = Attributes::from_metadata(&source.metadata()?, Chown::Required);
     atomic_file::overwrite(to, source, attributes).map(drop)
@@ -429,8 +442,8 @@ pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<bool> {
     }
 }
 
-/// Returns a path beside a file that has neither its name nor its extension. Shells, nginx, cron and sudo skip it for the
-/// leading dot; Go's patterns match a dot, but not this end; logrotate and apt skip it for the `~`.
+/// Returns a temporary path beside a file, chosen so that services do not load it. Shells, nginx, cron and sudo skip the
+/// leading dot, and logrotate and apt skip the trailing `~`. Go's globs match dotfiles, so the extension is dropped too.
 pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
     let name = digest([path.file_name().unwrap_or_default().as_encoded_bytes()]);
     path.with_file_name(format!("{prefix}{name:.16}~"))
@@ -441,6 +454,7 @@ pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
     let Some(dest) = open(dest)? else {
         return Ok(());
     };
+
     let paths =
         [NEW, UNDO, KEPT].map(|prefix| [beside(&dest, prefix), to_temporary(&dest, prefix)]);
     let mut found = paths
@@ -464,7 +478,7 @@ fn beside(path: &Path, prefix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Opens a file for reading, and no file that a user has put in its place: neither what a symbolic link leads to nor a pipe.
+/// Opens a regular file for reading. Refuses symbolic links and pipes, which a user may have put in its place.
 pub(super) fn open_file(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)
@@ -483,14 +497,14 @@ pub(super) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// Copies a file, with its attributes, to one that does not exist: a symbolic link is not followed. Nothing is left of a
-/// copy that fails.
+/// Copies a file and its attributes to a new path. A symbolic link is copied as a link. A failed copy leaves no file behind.
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     if fs::symlink_metadata(from)?.is_symlink() {
         return symlink(fs::read_link(from)?, to);
     }
+
     let source = open_file(from)?;
-    // Only root can keep the owner.
+    // Keep the owner only if possible, because that needs root.
     let attributes = Attributes::from_metadata(&source.metadata()?, Chown::IfPossible);
     let extended = ExtendedAttributes::read(&source)?;
     atomic_file::create_with(to, source, attributes, Some(&extended)).map(drop)

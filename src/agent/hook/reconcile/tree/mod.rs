@@ -1,4 +1,4 @@
-//! A copy of the keys at and below the keys of a hook. Pure.
+//! An in-memory copy of the keys that a hook watches.
 //!
 //! v3 keys are split at `/`, so a node may have a value and children. Those without a leading slash get one in the tree.
 
@@ -27,7 +27,7 @@ pub(super) use pages::{PageIndex, Pages};
 pub(in crate::agent::hook) struct Tree {
     /// The first key of the hook.
     pub(super) root: String,
-    /// The tree of each key, if the hook has several. Such a tree is not changed.
+    /// The tree of each watched key, if the hook has several. A joined tree is never modified.
     parts: Vec<Tree>,
     api: Api,
     /// Whether the keys have no leading slash in the store.
@@ -36,22 +36,23 @@ pub(in crate::agent::hook) struct Tree {
     pub(super) index: u64,
     /// The highest modified index in its v2 listing.
     pub(super) modified: u64,
-    /// The id of the cluster that it was listed in, and whether that runs oxetcd.
+    /// The id of the cluster from which the keys were listed.
     pub(super) cluster: Option<String>,
+    /// Whether the keys were listed from an oxetcd cluster.
     pub(super) is_oxetcd: bool,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
-    /// The replacement of `nodes` in the process that renders templates.
+    /// The nodes as the sandbox process sees them. If set, lookups use this instead of `nodes`.
     remote: Option<Arc<RemoteNodes>>,
     /// The v3 keys that are not clean paths, with their values.
     omitted: OrdMap<Bytes, Bytes>,
-    /// The number of keys in the v3 range of its watch, with those that are not below the key of the hook.
+    /// The number of keys in the watched v3 range, including keys that are not below the hook's key.
     pub(super) range_keys: usize,
-    /// Whether it may lack keys that the user may not read.
+    /// Whether the tree may lack keys that the user may not read.
     pub(super) is_partial: bool,
     /// The part of the keys that its watch follows.
     pub(super) coverage: Coverage,
-    /// Whether it has keys from an earlier listing, which the user may no longer read.
+    /// Whether the tree retains keys from an earlier listing that the user may no longer read.
     has_kept_keys: bool,
     digest: OnceLock<String>,
 }
@@ -65,14 +66,14 @@ pub(in crate::agent::hook) struct TreeNode {
     /// The value of a v3 key, if that is not UTF-8.
     pub(super) binary: Option<Bytes>,
     pub(in crate::agent::hook) is_dir: bool,
-    /// Whether it has a TTL or a lease, or was only kept from an earlier listing.
+    /// Whether the node has a TTL or a lease, or was only retained from an earlier listing.
     is_transient: bool,
     is_relative: bool,
     /// The value in Base64, shared by all uses in templates.
     pub(super) encoded: OnceLock<Arc<str>>,
 }
 
-/// A key that the hook does not watch, and the key of the hook.
+/// The error for reading a key that the hook does not watch. Each variant holds the requested key and the hook's key.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::agent::hook) enum NotWatched {
     #[error("{0} is not below {1}, the key of the hook")]
@@ -106,7 +107,7 @@ impl Tree {
         }
     }
 
-    /// Builds it from a v2 listing; `node` is none if the key does not exist.
+    /// Builds a tree from a v2 listing. `node` is `None` if the key does not exist.
     pub(in crate::agent::hook) fn new(root: &str, index: u64, node: Option<Node>) -> Self {
         let mut tree = Self::empty(root, Api::V2, index);
         let mut rest = Vec::from_iter(node);
@@ -118,7 +119,7 @@ impl Tree {
         tree
     }
 
-    /// Joins the trees of a hook's keys, which are from one state. There is at least one.
+    /// Merges the trees of a hook's keys. `parts` must not be empty, and must all come from the same store state.
     pub(super) fn join(parts: Vec<Self>) -> Self {
         let mut tree = parts[0].clone();
         if parts.len() > 1 {
@@ -132,7 +133,9 @@ impl Tree {
                 tree.omitted.extend(part.omitted.clone());
                 tree.is_partial |= part.is_partial;
             }
-            (tree.parts, tree.digest) = (parts, OnceLock::new());
+
+            tree.parts = parts;
+            tree.digest = OnceLock::new();
         }
         tree
     }
@@ -158,13 +161,16 @@ impl Tree {
 
     /// Applies an event of a recursive watch on the key of the hook.
     pub(super) fn apply(&mut self, event: &Event) {
-        (self.index, self.digest) = (event.node.modified_index, OnceLock::new());
+        self.index = event.node.modified_index;
+        self.digest = OnceLock::new();
+
         let key = clean(&event.node.key);
-        if !matches!(
+        let is_removal = matches!(
             event.action.as_str(),
             "delete" | "compareAndDelete" | "expire"
-        ) {
-            // The store creates the directories above a key without events.
+        );
+        if !is_removal {
+            // Add missing parent directories, because the store creates them without events.
             for (end, _) in key.match_indices('/') {
                 if end >= self.root.len()
                     && self
@@ -204,7 +210,7 @@ impl Tree {
         self.nodes.insert(place, Arc::new(node));
     }
 
-    /// Builds it from the v3 keys of a hook's range.
+    /// Builds a tree from the v3 keys in a hook's range.
     pub(super) fn from_range(subject: &Subject, range: Range, warnings: &mut Warnings) -> Self {
         let mut tree = Self::empty(&subject.key, Api::V3, range.index);
         tree.range_keys = range.count;
@@ -214,12 +220,13 @@ impl Tree {
         tree
     }
 
-    /// Records the cluster in which a client has just listed it.
+    /// Records the cluster from which `client` has just listed this tree.
     pub(super) fn note_cluster(&mut self, client: &Client) {
-        (self.cluster, self.is_oxetcd) = (client.cluster_id(), client.is_at_oxetcd());
+        self.cluster = client.cluster_id();
+        self.is_oxetcd = client.is_at_oxetcd();
     }
 
-    /// Returns the keys that have values; without any, the directories below the hook's own.
+    /// Returns the keys that have values. If there are none, returns the directories below the root.
     pub(super) fn list_keys(&self) -> Vec<&str> {
         let has_values = self.nodes.values().any(|node| node.has_value());
         let nodes = self.nodes.values();
@@ -227,7 +234,7 @@ impl Tree {
         keys.map(|node| &*node.key).collect()
     }
 
-    /// Returns whether a clean key has a value that stays until it is deleted. In v2, it expires with its directories.
+    /// Returns whether a normalized key has a value that does not expire. In v2, the TTL of a parent directory counts too.
     pub(super) fn is_permanent(&self, key: &str) -> bool {
         let mut directories = key
             .match_indices('/')
@@ -237,7 +244,7 @@ impl Tree {
             && (self.api == Api::V3 || !directories.any(|node| node.is_transient))
     }
 
-    /// Returns whether a key has a TTL or a lease, as those of announcers do.
+    /// Returns whether any key has a TTL or a lease, as service announcements do.
     pub(super) fn has_transient_keys(&self) -> bool {
         self.nodes.values().any(|node| node.is_transient)
     }
@@ -246,7 +253,7 @@ impl Tree {
     pub(super) fn missing(&self, earlier: &Self) -> BTreeSet<String> {
         let is_key = |node: &TreeNode| self.api == Api::V2 || node.has_value();
         let nodes = earlier.nodes.values().filter(|node| is_key(node));
-        let missing = nodes.filter(|node| !self.find(&node.key).is_some_and(|own| is_key(own)));
+        let missing = nodes.filter(|node| !self.find(&node.key).is_some_and(|found| is_key(found)));
         missing.map(|node| node.stored_key().to_owned()).collect()
     }
 
@@ -268,7 +275,7 @@ impl Tree {
         }
     }
 
-    /// Returns whether it has no key, except for the hook's own directory.
+    /// Returns whether the tree has no keys other than its root directory.
     pub(super) fn is_empty(&self) -> bool {
         self.omitted.is_empty()
             && self
@@ -277,7 +284,7 @@ impl Tree {
                 .all(|node| *node.key == self.root && !node.has_value())
     }
 
-    /// Returns whether not even the hook's own directory was created.
+    /// Returns whether the tree is empty and its root directory was never created.
     pub(super) fn is_missing(&self) -> bool {
         self.is_empty() && (self.nodes.is_empty() || self.root == "/")
     }
@@ -287,7 +294,7 @@ impl Tree {
         self.omitted.len()
     }
 
-    /// Applies those events of whole v3 revisions that are newer than the tree.
+    /// Applies the v3 events that are newer than the tree. `events` must consist of complete revisions.
     pub(super) fn apply_revisions(
         &mut self,
         subject: &Subject,
@@ -309,7 +316,8 @@ impl Tree {
                 if v3::is_within(subject, &kv.key) {
                     self.write(&kv.key, value, kv.lease != 0, warnings);
                 }
-                (self.index, self.digest) = (to_index(kv.mod_revision), OnceLock::new());
+                self.index = to_index(kv.mod_revision);
+                self.digest = OnceLock::new();
             }
         }
     }
@@ -331,22 +339,34 @@ impl Tree {
             };
             return;
         };
+
         let mut node = self.find_or_new(&clean(key));
         node.value = value.and_then(|value| Some(str::from_utf8(value).ok()?.into()));
         node.encoded = OnceLock::new();
         node.is_transient = is_transient;
-        node.binary = value.filter(|_| node.value.is_none()).cloned();
+        node.binary = if node.value.is_none() {
+            value.cloned()
+        } else {
+            None
+        };
         if node.binary.is_some() {
             warnings.add(node.describe_binary());
         }
+
+        // Update the node and then its ancestors, until an ancestor's `is_dir` stays the same.
         loop {
-            let (key, exists) = (Arc::clone(&node.key), node.has_value() || node.is_dir);
+            let key = Arc::clone(&node.key);
+            let exists = node.has_value() || node.is_dir;
             if exists {
                 self.store(node);
             } else {
                 self.nodes.remove(&(depth(&key), Arc::clone(&key)));
             }
-            let Some(end) = key.rfind('/').filter(|_| key.len() > self.root.len()) else {
+
+            if key.len() <= self.root.len() {
+                return;
+            }
+            let Some(end) = key.rfind('/') else {
                 return;
             };
             node = self.find_or_new(&key[..end.max(1)]);
@@ -367,7 +387,7 @@ impl Tree {
             .map_or_else(new, |node| TreeNode::clone(node))
     }
 
-    /// Returns the clean form of a key that the hook watches.
+    /// Normalizes a key, and fails if the hook does not watch it.
     pub(in crate::agent::hook) fn watched(&self, key: &str) -> Result<String, NotWatched> {
         let key = clean(key);
         let roots = self.parts().iter().map(|part| part.root.as_str());
@@ -377,13 +397,14 @@ impl Tree {
                 Vec::from_iter(roots).join(" or "),
             ));
         };
+
         if self.api == Api::V2 && key[root.trim_end_matches('/').len()..].contains("/_") {
             return Err(NotWatched::Hidden(excerpt(&key), root.to_owned()));
         }
         Ok(key)
     }
 
-    /// Returns the node of a clean key.
+    /// Returns the node of a key, which must be normalized by [`clean`].
     pub(in crate::agent::hook) fn find(&self, key: &str) -> Option<&Arc<TreeNode>> {
         let Some(remote) = &self.remote else {
             return self.nodes.get(&(depth(key), Arc::from(key)));
@@ -419,16 +440,17 @@ impl Tree {
 
     /// Returns all nodes below a directory, by key.
     pub(in crate::agent::hook) fn below(&self, key: &str) -> Vec<&Arc<TreeNode>> {
-        let mut all = Vec::new();
+        let mut nodes = Vec::new();
         for depth in depth(key) + 1.. {
-            let count = all.len();
-            all.extend(self.scan(depth, format!("{}/", key.trim_end_matches('/'))));
-            if all.len() == count {
+            let count = nodes.len();
+            nodes.extend(self.scan(depth, format!("{}/", key.trim_end_matches('/'))));
+            if nodes.len() == count {
                 break;
             }
         }
-        all.sort_by(|one, other| one.key.cmp(&other.key));
-        all
+
+        nodes.sort_by(|left, right| left.key.cmp(&right.key));
+        nodes
     }
 
     /// Returns the digest of all keys and values, as state files record it.
@@ -436,18 +458,19 @@ impl Tree {
         self.digest.get_or_init(|| self.digest_nodes(|_| true))
     }
 
-    /// Returns the state by which a rollout identifies it.
+    /// Returns the digest by which a rollout identifies these keys and values.
     pub(super) fn to_state(&self) -> String {
         View::to_state(&self.digest_nodes(TreeNode::has_value), self.digest())
     }
 
-    /// Returns how it may differ from the store for lack of a permission.
+    /// Returns how missing read permissions may make this tree differ from the store.
     pub(super) fn find_gap(&self) -> Option<Gap> {
         if !self.parts.is_empty() {
             let gaps = self.parts.iter().filter_map(Self::find_gap);
             return gaps.max_by_key(|gap| *gap == Gap::Stale);
         }
-        // The removal of a directory that may be read only in part has no event.
+
+        // Treat a partly readable directory as stale, because its removal produces no event.
         let is_unfollowed = self.coverage == Coverage::Part
             && self.find(&self.root).is_some_and(|root| root.is_dir);
         if self.has_kept_keys || is_unfollowed {
@@ -462,7 +485,8 @@ impl Tree {
             .values()
             .filter(|node| is_included(node))
             .collect();
-        nodes.sort_by(|one, other| one.key.cmp(&other.key));
+        nodes.sort_by(|left, right| left.key.cmp(&right.key));
+
         let omitted = self.omitted.iter();
         let omitted = omitted.flat_map(|(key, value)| [b"file".as_slice(), key, value]);
         let parts = nodes.into_iter().flat_map(|node| {
@@ -478,7 +502,7 @@ impl Tree {
 }
 
 impl TreeNode {
-    /// Returns its key as the store has it.
+    /// Returns the key as it is stored, without the leading slash that the tree adds to a relative key.
     pub(super) fn stored_key(&self) -> &str {
         &self.key[usize::from(self.is_relative)..]
     }
@@ -489,7 +513,7 @@ impl TreeNode {
         text.or(self.binary.as_deref())
     }
 
-    /// Returns whether it is a file.
+    /// Returns whether the node has a text or binary value.
     pub(super) fn has_value(&self) -> bool {
         self.bytes().is_some()
     }
@@ -518,7 +542,7 @@ pub(in crate::agent::hook) fn clean(key: &str) -> String {
     format!("/{}", components.join("/"))
 }
 
-/// Whether a clean key is `directory` or below it.
+/// Returns whether a normalized key is `directory` or below it.
 pub(crate) fn is_within(key: &str, directory: &str) -> bool {
     let rest = key.strip_prefix(directory.trim_end_matches('/'));
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

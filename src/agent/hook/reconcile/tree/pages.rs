@@ -1,4 +1,4 @@
-//! A tree in pages, of which a child process fetches only those that its templates read.
+//! Splits a tree into pages, so that the rendering process fetches only the pages that its templates read.
 //!
 //! Both processes run the same executable, so the encoding has no version, and a page is always valid.
 

@@ -433,14 +433,14 @@ pub(crate) fn percent_decode(text: &[u8]) -> Result<Vec<u8>, Rejection> {
             continue;
         }
 
-        let Some(([high, low], after)) = after.split_first_chunk::<2>() else {
+        let Some(([high, low], after_digits)) = after.split_first_chunk::<2>() else {
             return Err(invalid_escape(after));
         };
         let (Some(high), Some(low)) = (parse_hex_digit(*high), parse_hex_digit(*low)) else {
             return Err(invalid_escape(after));
         };
         plain.push(high << 4 | low);
-        rest = after;
+        rest = after_digits;
     }
     Ok(plain)
 }
@@ -462,3 +462,16 @@ fn invalid_escape(after: &[u8]) -> Rejection {
 #[cfg(test)]
 #[path = "params_tests.rs"]
 mod tests;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_escape_is_quoted() {
+        let result = percent_decode(b"%zzab");
+        assert!(
+            matches!(result, Err(Rejection::Form(text)) if text == "invalid URL escape \"%zz\"")
+        );
+    }
+}

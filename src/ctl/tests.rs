@@ -169,7 +169,10 @@ fn flags_are_read_at_any_position() {
         let words = words.split(' ').map(OsString::from);
         let words = argv::normalize(&command, words).expect("words");
         let matches = command.try_get_matches_from_mut(words).expect("good");
-        GlobalOptions::read(Mode::Own, super::policy::request(&matches), &matches).expect("flags")
+        let (name, inner) = matches.subcommand().expect("a command");
+        let verb = super::verbs().find(|verb| (verb.command)().get_name() == name);
+        let policy = (verb.expect("a row").policy)(inner);
+        GlobalOptions::read(Mode::Own, policy, &matches).expect("flags")
     };
     for words in [
         "etcdctl -C a,http://b:5 -C c --debug -o json get --timeout 1.5 x",

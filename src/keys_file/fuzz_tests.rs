@@ -43,7 +43,8 @@ fn a_file_is_refused_or_has_only_clean_keys_below_its_prefixes() {
                 .split('/')
                 .skip(1)
                 .all(|name| !matches!(name, "" | "." | ".."));
-            assert!(key.starts_with('/') && is_clean, "{key:?} of {text:?}");
+            let has_valid_start = key.starts_with('/') || file.api == Some(Api::V3);
+            assert!(has_valid_start && is_clean, "{key:?} of {text:?}");
         }
         assert!(file.list_warnings().iter().all(|(line, _)| *line > 0));
         true

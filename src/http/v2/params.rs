@@ -462,16 +462,3 @@ fn invalid_escape(after: &[u8]) -> Rejection {
 #[cfg(test)]
 #[path = "params_tests.rs"]
 mod tests;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_invalid_escape_is_quoted() {
-        let result = percent_decode(b"%zzab");
-        assert!(
-            matches!(result, Err(Rejection::Form(text)) if text == "invalid URL escape \"%zz\"")
-        );
-    }
-}

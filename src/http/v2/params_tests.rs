@@ -367,3 +367,9 @@ fn a_form_has_few_fields() {
     let why = format!("more than {FIELDS_MAX} parameters");
     assert_eq!(read(1_000_000), Err(Rejection::Form(why)));
 }
+
+#[test]
+fn an_invalid_escape_is_quoted() {
+    let result = percent_decode(b"%zzab");
+    assert!(matches!(result, Err(Rejection::Form(text)) if text == "invalid URL escape \"%zz\""));
+}

@@ -64,7 +64,6 @@ class SimulatedHost:
         self.name = name
         self.api = api
         self.member_address = member_address
-        self.connection = Connection(f"{member_address}:{CLIENT_PORT}")
         self.instance = random.getrandbits(63)
         self.start_time = time.monotonic()
         self.endorsements: list[str] = []
@@ -74,18 +73,27 @@ class SimulatedHost:
         report = crowd.reports[api] | {"isStarting": False}
         self.report = json.dumps(report, separators=(",", ":")).replace(report["name"], name).encode()
 
-    async def start(self, address: str, identity: Path) -> None:
-        """Enrol with the key and certificate in the file `identity`, and start the tasks of an idle host."""
+    async def connect(self, address: str, identity: Path) -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
         context.set_alpn_protocols(["h2"])
         context.load_cert_chain(identity)
+
+        self.connection = Connection(f"{self.member_address}:{CLIENT_PORT}")
         await asyncio.get_running_loop().create_connection(
             lambda: self.connection, self.member_address, CLIENT_PORT, ssl=context, local_addr=(address, 0)
         )
 
+    async def start(self, address: str, identity: Path) -> None:
+        """Enrol with the key and certificate in the file `identity`, and start the tasks of an idle host."""
+        await self.connect(address, identity)
         await self.check_in(self.crowd.token)
+
+        # Reconnect, because a connection that began with an unknown key serves only the enrolment.
+        self.connection.transport.close()
+        await self.connect(address, identity)
+
         spawn = self.crowd.tasks.create_task
         spawn(repeat(self.check_in, CHECK_IN_SECONDS))
         spawn(repeat(self.send_heartbeat, self.crowd.heartbeat_seconds))
@@ -106,6 +114,8 @@ class SimulatedHost:
         path = target.partition("?")[0]
         self.crowd.requests[f"{method} {path}"] += 1
 
+        if path.startswith("/v2/self"):
+            headers = headers | {"x-oxetcd-host": self.name}
         if path.startswith(("/v2/self", "/v2/leader", "/v2/fleet")):
             uptime_ms = int((time.monotonic() - self.start_time) * 1e3)
             headers = headers | {"x-oxetcd-instance": f"{self.instance:x}+{uptime_ms}"}

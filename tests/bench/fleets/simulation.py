@@ -21,8 +21,13 @@ from .site import SERVICES, make_hooks
 STARTS_AT_ONCE = 10
 # The share by which the rate of a request may differ from a real host's.
 RATE_TOLERANCE = 0.1
-# The metrics of the requests that stay open.
-GAUGES = ("oxetcd_watches", "oxetcd_v3_watch_streams", "oxetcd_v3_watches")
+# The metrics of the requests that stay open. Only the last one includes the waits for drains and turns.
+GAUGES = (
+    "oxetcd_watches",
+    "oxetcd_v3_watch_streams",
+    "oxetcd_v3_watches",
+    'oxetcd_limit_used{port="client",resource="watches"}',
+)
 
 
 def count_logged_requests(site: OxetcdSite) -> Counter[str]:

@@ -1,4 +1,4 @@
-//! `etcdctl apply`.
+//! `etcdctl apply`: makes the cluster's keys match a keys file, in one change.
 
 use std::time::Duration;
 
@@ -45,16 +45,17 @@ struct ApplyFlags {
     undo_on_failure: bool,
 }
 
-/// Returns the command line.
+/// Returns the clap definition of `etcdctl apply`.
 pub(crate) fn command() -> Command {
     ApplyFlags::command()
 }
 
-/// Applies a file.
+/// Applies a keys file and, with `--wait`, waits for the hooks that watch its keys.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let mut flags =
         ApplyFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
     flags.change.wait |= flags.undo_on_failure;
+
     let mut keys = flags.input.load(global)?;
     let (mut global, limit) = flags.change.split_timeout(global);
     global.hides_values = keys.hides_values();
@@ -115,7 +116,7 @@ async fn apply(
         None => return Ok(()),
     };
 
-    // Limit the time, because the wait may have ended for lack of a response.
+    // Bound the final check for warnings, because the wait may have ended when the cluster stopped responding.
     let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
     result
 }

@@ -1,4 +1,4 @@
-//! `etcdctl diff`.
+//! `etcdctl diff`: shows what `etcdctl apply` would change.
 
 use std::path::PathBuf;
 
@@ -36,7 +36,7 @@ struct DiffFlags {
     hooks_dir: PathBuf,
 }
 
-/// Returns the command line.
+/// Returns the clap definition of `etcdctl diff`.
 pub(crate) fn command() -> Command {
     DiffFlags::command()
 }

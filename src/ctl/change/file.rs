@@ -32,7 +32,7 @@ pub(super) struct KeysFileFlags {
     no_values: bool,
 }
 
-/// A keys file with the flags that named it.
+/// A parsed keys file, with the command-line flags that it was loaded from.
 pub(super) struct LoadedKeys<'a> {
     flags: &'a KeysFileFlags,
     file: KeysFile,
@@ -40,7 +40,7 @@ pub(super) struct LoadedKeys<'a> {
 }
 
 impl KeysFileFlags {
-    /// Reads the file, for which no cluster is needed.
+    /// Parses the keys file and prints its warnings, without contacting the cluster.
     pub(super) fn load(&self, global: &GlobalOptions) -> Result<LoadedKeys<'_>, Exit> {
         let file = KeysFile::read(&self.file)
             .map_err(|error| Exit::usage(locate(&self.file, error.line, &error.to_string())))?;
@@ -71,13 +71,14 @@ impl LoadedKeys<'_> {
         self.flags.no_values || self.file.is_secret
     }
 
-    /// Reports the difference from the cluster, the prefixes that the file no longer has, and the hosts of its hooks.
+    /// Computes the change that the keys file would make. Adds to `report` the changed keys, the prefixes that were
+    /// dropped from the file, and the hosts that run each changed hook.
     pub(super) async fn plan(
         &mut self,
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Compare first, because that request outlasts an election and explains a refusal best.
+        // Request the diff first, because that request survives a leader election and gives the clearest error if refused.
         let mut plan = self
             .compare(session)
             .await
@@ -100,7 +101,7 @@ impl LoadedKeys<'_> {
         if !dropped.is_empty() {
             let text: String = dropped
                 .iter()
-                .map(|label| warn_of_dropped(&self.wanted, label))
+                .map(|label| format_dropped_warning(&self.wanted, label))
                 .collect();
             report.add("droppedPrefixes", &text, json!(dropped))?;
         }
@@ -110,7 +111,7 @@ impl LoadedKeys<'_> {
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
-        // Ask with a masked body first, because an earlier apply may have marked the keys as secret.
+        // Keep the first request's body out of the debug output, because an earlier apply may have marked the keys as secret.
         if session.prints_bodies() {
             let masked = session.with_secrecy(true);
             let plan = masked.client.diff_keys(&self.wanted).await?;
@@ -118,14 +119,16 @@ impl LoadedKeys<'_> {
                 return Ok(plan);
             }
         }
+
         session.client.diff_keys(&self.wanted).await
     }
 
-    /// Adds the file and the line to a refusal of its content.
+    /// Converts an error to an [`Exit`]. If the cluster refused the change, adds the file name and the offending key's line.
     pub(super) fn explain(&self, error: HistoryError) -> Exit {
         let HistoryError::Refused(refusal) = &error else {
             return error.into();
         };
+
         let line =
             if let ChangeRefusal::Denied(key) | ChangeRefusal::InvalidKey { key, .. } = refusal {
                 self.file.find_line(key)
@@ -137,7 +140,7 @@ impl LoadedKeys<'_> {
     }
 }
 
-/// Returns each key of a plan with its new value; none if it is removed.
+/// Returns each key of a plan with its new value, which is `None` for a removed key.
 pub(super) fn list_new_values(plan: &PlannedChange) -> Vec<(&[u8], Option<&[u8]>)> {
     plan.keys
         .iter()
@@ -150,12 +153,13 @@ fn locate(path: &Path, line: Option<usize>, cause: &str) -> String {
     to_safe_line(format!("{}{line}: {cause}", path.display()).as_bytes())
 }
 
-/// Returns the warning about a prefix that a file no longer has, with the edit that removes its keys.
-fn warn_of_dropped(wanted: &WantedKeys, label: &str) -> String {
+/// Formats the warning about a prefix that was dropped from the keys file, with advice on how to remove its keys.
+fn format_dropped_warning(wanted: &WantedKeys, label: &str) -> String {
     let (api, prefix) = match label.strip_prefix("v3:") {
         Some(prefix) => (Api::V3, prefix),
         None => (Api::V2, label),
     };
+
     let is_plain = prefix
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c));
@@ -190,7 +194,7 @@ fn warn_of_dropped(wanted: &WantedKeys, label: &str) -> String {
 
 fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
     let mut text = String::new();
-    let mut foreign: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
+    let mut keys_by_other_file: BTreeMap<(&str, &str), Vec<&[u8]>> = BTreeMap::new();
     for diff in &plan.keys {
         if diff.is_rewrite() {
             let key = to_safe_line(&diff.key);
@@ -198,28 +202,30 @@ fn format_plan(plan: &PlannedChange, no_values: bool) -> String {
             continue;
         }
 
-        let (before, after) = (diff.before.as_deref(), diff.after.as_deref());
+        let before = diff.before.as_deref();
+        let after = diff.after.as_deref();
         let values = if no_values || after.is_none() {
             DiffValues::Hidden
         } else {
             DiffValues::Shown
         };
         text += &format_key_diff(&diff.key, before, after, values);
+
         if let Some(file) = &diff.other_file {
             let verb = if after.is_none() {
                 "removes"
             } else {
                 "changes"
             };
-            foreign
+            keys_by_other_file
                 .entry((file.as_str(), verb))
                 .or_default()
                 .push(&diff.key);
         }
     }
 
-    // On stdout, so that the reviewer of a saved diff sees it.
-    for ((file, verb), keys) in foreign {
+    // Put these warnings in the diff on stdout, not on stderr, so that the reviewer of a saved diff sees them.
+    for ((file, verb), keys) in keys_by_other_file {
         text += &format!(
             "warning: this {verb} {} that another file, {}, applied last ({}{}); give each prefix one file\n",
             counted(keys.len(), "key", "keys"),
@@ -238,8 +244,9 @@ fn to_json(diff: &KeyDiff, no_values: bool) -> Value {
         (Some(_), Some(_)) => "change",
     };
     let mut json = json!({ "key": diff.key, "action": action });
+
     if !no_values {
-        // Hide a removed value, as the text does. It is not from the file, and may be a secret that was set by hand.
+        // Hide a removed value, as the text output does: it is not in the keys file, and may be a secret that was set by hand.
         json["before"] = match diff.after {
             Some(_) => json!(diff.before),
             None => Value::Null,

@@ -1,4 +1,6 @@
-//! The check of the hooks in a keys file, and the hosts that will run them. It runs nothing, and reads no local file or variable.
+//! Validates the hooks defined in a keys file, and reports which hosts will run them.
+//!
+//! This module runs no hook, and reads no local file or environment variable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +18,17 @@ use crate::fleet::hook_keys::{GroupHost, HookGroup, to_hook_name};
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost};
 use crate::host::stderr;
 
-/// The number of hosts that a line names. The JSON has all.
+/// The maximum number of host names in one line of text output. JSON output lists all hosts.
 const NAMED_MAX: usize = 20;
 
-/// The prefixes of one keyspace from which hosts take hooks.
+/// The key prefixes, within one keyspace, from which hosts load hook definitions.
 pub(super) struct HookGroups(Vec<HookGroup>);
 
-/// A changed key that some hosts take as a hook.
+/// A changed key that some hosts load as a hook definition.
 struct HookChange<'a> {
     key: String,
     diff: &'a KeyDiff,
-    /// The hosts without a local hook of the same name.
+    /// The hosts that use this definition, because no local hook of the same name shadows it.
     hosts: Vec<&'a GroupHost>,
     shadowed: Vec<&'a GroupHost>,
 }
@@ -38,7 +40,7 @@ impl HookGroups {
         Ok(Self(groups))
     }
 
-    /// Lists the prefixes below which an apply by this caller makes the hooks of a file trusted.
+    /// Lists the hook prefixes that the keys file writes to, and whose hosts trust hooks written by this caller.
     pub(super) fn list_provable(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
@@ -46,11 +48,11 @@ impl HookGroups {
             .collect()
     }
 
-    /// Reports the hosts of each changed hook, and returns the hooks for the check of their templates.
+    /// Validates each changed hook and adds its hosts to `report`. Returns the hooks, so that their templates can be checked.
     ///
     /// # Errors
     ///
-    /// A changed hook is invalid, or a host would get its name twice.
+    /// Fails if a changed hook is invalid, or if a host would get two hooks with the same name.
     pub(super) fn check(
         &self,
         wanted: &WantedKeys,
@@ -75,14 +77,15 @@ impl HookGroups {
                 continue;
             };
 
-            // Only warn for unproven hosts, because anyone could block a prefix by reporting that it holds hooks.
+            // Fail only if a trusted host is affected. Otherwise anyone could block writes to a prefix by claiming to
+            // load hooks from it.
             let error = to_line(&format!("{}: {error}", change.key));
-            if change
+            let affects_trusted_host = change
                 .hosts
                 .iter()
                 .chain(&change.shadowed)
-                .any(|host| host.is_trusted)
-            {
+                .any(|host| host.is_trusted);
+            if affects_trusted_host {
                 errors.push(error);
             } else {
                 warn(&error);
@@ -95,6 +98,7 @@ impl HookGroups {
                 errors.join("\n")
             )));
         }
+
         if !changes.is_empty() {
             let text = String::from_iter(changes.iter().map(HookChange::format));
             report.add(
@@ -106,7 +110,7 @@ impl HookGroups {
         Ok(changed)
     }
 
-    /// Lists the groups for which a file has a hook.
+    /// Lists the hook groups below whose prefix the keys file defines a hook.
     fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
         let groups = self.0.iter();
         groups.filter(|group| wanted.keys.iter().any(|(key, _)| has_key(group, key)))
@@ -135,17 +139,17 @@ impl HookGroups {
         })
     }
 
-    /// Fails if one of a hook's hosts takes a hook of the same name from another key after the change.
+    /// Fails if, after the change, a trusted host would load another hook of the same name. Only warns for untrusted hosts.
     fn check_name(&self, change: &HookChange<'_>, wanted: &WantedKeys) -> Result<(), String> {
         if change.diff.after.is_none() {
             return Ok(());
         }
 
         let name = to_hook_name(&change.key);
-        let is_namesake = |key: &&String| **key != change.key && to_hook_name(key) == name;
+        let has_same_name = |key: &&String| **key != change.key && to_hook_name(key) == name;
         let is_outside_file =
             |key: &&String| !wanted.prefixes.iter().any(|prefix| is_within(key, prefix));
-        let in_file = Vec::from_iter(wanted.keys.iter().map(|(key, _)| key).filter(is_namesake));
+        let in_file = Vec::from_iter(wanted.keys.iter().map(|(key, _)| key).filter(has_same_name));
         let hosts = BTreeSet::from_iter(list_names(&change.hosts));
 
         for group in &self.0 {
@@ -157,7 +161,7 @@ impl HookGroups {
                 let staying = host
                     .hook_keys
                     .iter()
-                    .filter(is_namesake)
+                    .filter(has_same_name)
                     .filter(is_outside_file);
                 let mut others = in_file.iter().copied().chain(staying);
                 let Some(other) = others.find(|key| has_key(group, key)) else {
@@ -179,7 +183,7 @@ impl HookGroups {
 }
 
 impl HookChange<'_> {
-    /// Parses the new hook, and puts it in the place of the one that its hosts report.
+    /// Records in `changed` that this key replaces the hook on its hosts. Fails if the new definition does not parse.
     fn add_to(
         &self,
         changed: &mut ChangedHooks,
@@ -263,7 +267,7 @@ impl HookChange<'_> {
     }
 }
 
-/// Returns whether the hosts of a group take a key as a hook. They do not see hidden v2 keys.
+/// Returns whether the hosts of `group` load `key` as a hook definition. They never load hidden v2 keys.
 fn has_key(group: &HookGroup, key: &str) -> bool {
     key.strip_prefix(&group.prefix).is_some_and(|rest| {
         let is_hidden = group.api == Api::V2 && rest.contains("/_");

@@ -1,11 +1,11 @@
-//! The wait of `apply` below cluster version 6, where the client itself undoes a change that halts a rollout.
+//! `apply --wait` below cluster version 6, where the client itself undoes a change that halts a rollout.
 
 use super::wait::{ChangeWait, NO_CHANGE, Verb, add_note};
 use crate::ctl::Exit;
 use crate::ctl::rollout::{AwaitedRollouts, WaitDeadline, WaitOutcome};
 use crate::fleet::history::{PlannedChange, UndoRequest};
 
-/// Waits for the rollouts and, with `--undo-on-failure`, undoes the change after a halt at its keys.
+/// Waits for the rollouts. With `--undo-on-failure`, undoes the change if a rollout that watches a changed key halts.
 pub(super) async fn run(
     wait: &mut ChangeWait<'_>,
     rollouts: &AwaitedRollouts,
@@ -21,11 +21,12 @@ pub(super) async fn run(
         return Err(add_note(exit, NO_CHANGE));
     };
 
-    // Check the changed keys, because the file may also have keys of a rollout that was halted before.
     let wants_undo = wait.verb
         == Verb::Apply {
             undo_on_failure: true,
         };
+
+    // Match halts against the changed keys only, because the file's other keys may belong to a rollout that halted earlier.
     let changed = Vec::from_iter(plan.keys.iter().map(|diff| diff.key.to_text().into_owned()));
     if wants_undo && waited.is_halted_at(&changed) {
         return Err(match undo_halted(wait, rollouts, id).await {
@@ -54,7 +55,7 @@ pub(super) async fn run(
     Err(add_note(exit, &note))
 }
 
-/// Undoes a change, and waits for the hosts. The error is a sentence.
+/// Undoes change `id`, and waits for the hosts to apply the undo. On failure, returns a message for the user.
 async fn undo_halted(
     wait: &mut ChangeWait<'_>,
     rollouts: &AwaitedRollouts,
@@ -62,7 +63,7 @@ async fn undo_halted(
 ) -> Result<(), String> {
     let request = UndoRequest {
         id,
-        // If this empties a prefix, the other hosts still run with it empty.
+        // Allow the undo to empty a prefix, because the hosts that never applied the change still run with it empty.
         force: true,
         message: "the rollout halted".to_owned(),
     };

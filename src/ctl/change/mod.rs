@@ -1,4 +1,4 @@
-//! Commands that change configuration from a keys file, and take a change back.
+//! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes.
 
 pub(super) mod apply;
 pub(super) mod diff;
@@ -15,7 +15,7 @@ use clap::Args;
 
 use super::{GlobalOptions, global};
 
-// The flags of `apply` and `undo`. clap would take a doc comment for the help.
+// The flags shared by `apply` and `undo`. This is not a doc comment, because clap would show that as help text.
 #[derive(Args)]
 struct ChangeFlags {
     #[arg(
@@ -41,12 +41,15 @@ struct ChangeFlags {
 }
 
 impl ChangeFlags {
-    /// Returns the options of the session, and the limit of the wait.
+    /// Returns the session options and the time limit for `--wait`. With `--wait`, the command's `--timeout` limits
+    /// the whole wait instead of each response.
     fn split_timeout(&self, global: &GlobalOptions) -> (GlobalOptions, Option<Duration>) {
         let mut global = global.clone();
-        let limit = global
-            .timeout
-            .take_if(|_| self.wait && self.timeout.is_some());
+        let limit = if self.wait && self.timeout.is_some() {
+            global.timeout.take()
+        } else {
+            None
+        };
         (global, limit)
     }
 }

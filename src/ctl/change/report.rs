@@ -1,4 +1,4 @@
-//! The output of a command with several steps: text as it goes, or one JSON object at its end.
+//! Output of a multi-step command: text after each step, or one JSON object at the end.
 
 use std::io::ErrorKind;
 
@@ -8,7 +8,7 @@ use crate::ctl::terminal::output::print;
 use crate::ctl::{Exit, Output};
 use crate::fleet::history::AppliedChange;
 
-/// The results of the steps so far.
+/// The output of a multi-step command. Text is printed at once, while JSON fields are collected until the end.
 pub(super) struct ChangeReport {
     output: Output,
     fields: Map<String, Value>,
@@ -47,6 +47,7 @@ impl ChangeReport {
         let counts: Vec<String> = counts
             .map(|(count, verb)| format!("{count} {verb}"))
             .collect();
+
         let note = undone
             .map(|id| format!(" (undo of {id})"))
             .unwrap_or_default();
@@ -57,7 +58,7 @@ impl ChangeReport {
         self.add(field, &text, json!(change))
     }
 
-    /// Prints the JSON, also after a failure: a script needs the ID of a change that has halted.
+    /// Prints the collected JSON and passes `outcome` on. Prints it after a failure too, because scripts need the change's ID.
     pub(super) fn finish(self, outcome: Result<(), Exit>) -> Result<(), Exit> {
         if self.fields.is_empty() {
             return outcome;
@@ -66,7 +67,7 @@ impl ChangeReport {
     }
 }
 
-/// Ignores a closed pipe, which would otherwise end the command with status 0 before its work is done.
+/// Prints `text` and ignores a closed pipe, which would otherwise end the command with status 0 before its work is done.
 fn print_unless_closed(text: &str) -> Result<(), Exit> {
     match print(text) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),

@@ -1,4 +1,4 @@
-//! `etcdctl undo`.
+//! `etcdctl undo`: reverts a recorded change by making a new one.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
-/// The number of keys that each poll of a wait may name. For a larger change it names their tracked prefixes.
+/// The maximum number of keys that `--wait` polls individually. For a larger change, it polls their tracked prefixes.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]
@@ -36,12 +36,12 @@ struct UndoFlags {
     force: bool,
 }
 
-/// Returns the command line.
+/// Returns the clap definition of `etcdctl undo`.
 pub(crate) fn command() -> Command {
     UndoFlags::command()
 }
 
-/// Undoes a change.
+/// Undoes a change and, with `--wait`, waits for the hooks that watch its keys.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let UndoFlags { id, change, force } =
         UndoFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
@@ -60,7 +60,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let entry = session.client.fetch_change(id).await?;
             is_secret = entry.is_secret;
 
-            // Otherwise the member refuses the undo, and says why.
+            // Look for hooks only if the history entry is complete. If it is not, the server refuses the undo and says why.
             if let Some(api) = entry.api
                 && !entry.is_partial
             {
@@ -96,17 +96,22 @@ async fn find_hooks_of(session: &Session, api: Api, keys: &[KeyDiff]) -> Result<
         .iter()
         .map(|diff| diff.key.to_text().into_owned())
         .collect();
+
     if paths.len() > AWAITED_KEYS_MAX {
         let query = HistoryQuery {
             limit: Some(0),
             ..HistoryQuery::default()
         };
         let mut tracked = session.client.fetch_history(&query).await?.tracked;
+
         let parents: BTreeSet<&str> = paths.iter().flat_map(|key| list_parents(key)).collect();
-        tracked.retain(|one| one.api == api && parents.contains(one.prefix.trim_end_matches('/')));
+        tracked.retain(|entry| {
+            entry.api == api && parents.contains(entry.prefix.trim_end_matches('/'))
+        });
         if !tracked.is_empty() {
-            paths = tracked.into_iter().map(|one| one.prefix).collect();
+            paths = tracked.into_iter().map(|entry| entry.prefix).collect();
         }
     }
+
     Awaited::find(session, api, &paths).await
 }

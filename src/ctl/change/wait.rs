@@ -1,4 +1,6 @@
-//! The `--wait` of `apply` and `undo`. From cluster version 6 on, the coordinator decides and undoes, and the client only follows.
+//! The `--wait` option of `apply` and `undo`.
+//!
+//! From cluster version 6 on, the coordinator decides a change's outcome and undoes a failed change. The client only polls.
 
 use std::time::Duration;
 
@@ -22,21 +24,21 @@ use crate::fleet::rollout::{
 pub(super) const NO_CHANGE: &str =
     "this run changed no key; etcdctl history lists the earlier changes";
 
-/// The subject of a wait.
+/// The hooks or rollouts that `--wait` waits for.
 pub(super) enum Awaited {
     Hooks(AwaitedHooks),
-    /// Below cluster version 6, the cluster knows only the hooks with `rollout`.
+    /// Only the hooks that set `rollout`. Used below cluster version 6, where the cluster knows no other hooks.
     Rollouts(AwaitedRollouts),
 }
 
-/// The command that waits.
+/// The command that was run with `--wait`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
     Apply { undo_on_failure: bool },
     Undo,
 }
 
-/// The wait of a command that has written its change.
+/// The context in which `apply` or `undo` waits for the hosts, after it has written its change.
 pub(super) struct ChangeWait<'a> {
     pub(super) session: &'a Session,
     pub(super) verb: Verb,
@@ -46,7 +48,7 @@ pub(super) struct ChangeWait<'a> {
 }
 
 impl Awaited {
-    /// Finds the hooks of some prefixes, before anything is written. Fails if there is none.
+    /// Finds the hooks that watch `prefixes`, and fails if there are none. Call it before writing the change.
     pub(super) async fn find(
         session: &Session,
         api: Api,
@@ -71,7 +73,8 @@ impl Awaited {
 }
 
 impl ChangeWait<'_> {
-    /// Follows the change to its outcome. Without one, waits until the hooks have the keys as they are.
+    /// Waits for the outcome of the change. If the coordinator tracks no outcome for it, waits until the hooks have
+    /// applied the current keys.
     pub(super) async fn follow(&mut self, hooks: &AwaitedHooks) -> Result<(), Exit> {
         let mut deadline = WaitDeadline::new(self.limit);
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
@@ -83,6 +86,7 @@ impl ChangeWait<'_> {
                 }
                 None => NO_CHANGE.to_owned(),
             };
+
             let waited = self.wait_for_keys(&hooks.rollouts, deadline).await?;
             waited.to_result().map_err(|exit| add_note(exit, &note))?;
             if waited.has_skipped_all() {
@@ -96,6 +100,7 @@ impl ChangeWait<'_> {
         let Err(exit) = self.report_outcome("wait", &followed, &deadline).await else {
             return Ok(());
         };
+
         let note = if followed.is_undone_by_cluster() {
             self.describe_undo(hooks, &followed).await
         } else if followed.is_standing() {
@@ -106,7 +111,7 @@ impl ChangeWait<'_> {
         Err(add_note(exit, &note))
     }
 
-    /// Waits until the hosts have the keys as they are, and reports their states.
+    /// Waits until the hosts have applied the current keys, and adds their states to the report.
     pub(super) async fn wait_for_keys(
         &mut self,
         rollouts: &AwaitedRollouts,
@@ -120,7 +125,8 @@ impl ChangeWait<'_> {
         Ok(waited)
     }
 
-    /// Follows the command's own change or else the earlier ones, and returns the change that decides the exit status.
+    /// Waits for and returns the change that decides the exit status: this command's change if its outcome is tracked,
+    /// or else the first earlier change in progress that does not succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,
@@ -137,7 +143,7 @@ impl ChangeWait<'_> {
         hooks.adopt_earlier_changes(self.session, deadline).await
     }
 
-    /// Warns of the hooks and the changed prefixes about which the exit status says nothing.
+    /// Warns about what the exit status does not cover: unchecked hooks, and changed prefixes that no hook watches.
     fn report_gaps(&mut self, progress: &ChangeProgress) -> Result<(), Exit> {
         let mut warnings = Vec::new();
         let mut unwatched = progress.unwatched.clone();
@@ -149,6 +155,7 @@ impl ChangeWait<'_> {
             if *stage != HookStage::Unchecked {
                 continue;
             }
+
             let show = format_host_command("show", host);
             warnings.push(format!(
                 "{}: the change was not checked on {host}; see {show}",
@@ -162,6 +169,7 @@ impl ChangeWait<'_> {
             };
             unwatched.retain(|prefix| !scope.overlaps(group.api, prefix));
         }
+
         for prefix in &unwatched {
             warnings.push(format!(
                 "no state hook watches the changed keys of {prefix}"
@@ -177,7 +185,7 @@ impl ChangeWait<'_> {
         self.report.add("unwatched", "", json!(unwatched))
     }
 
-    /// Reports the states of a change's hooks, and fails with the explanation unless it has succeeded.
+    /// Adds the states of a change's hooks to the report. Fails with an explanation unless the change has succeeded.
     async fn report_outcome(
         &mut self,
         field: &str,
@@ -198,7 +206,7 @@ impl ChangeWait<'_> {
         ))
     }
 
-    /// Follows the automatic undo of a change, and returns a sentence about its result.
+    /// Waits for the automatic undo of a failed change, and returns a message that describes the result.
     async fn describe_undo(&mut self, hooks: &AwaitedHooks, failed: &FollowedChange) -> String {
         let undone = format!("change {} was undone", failed.id);
         let Some(undo) = failed.progress.undone_by else {
@@ -226,7 +234,7 @@ impl ChangeWait<'_> {
         self.report_outcome("undoWait", &followed, &deadline).await
     }
 
-    /// Returns a sentence about a change that has not succeeded, and whose values are still in the keys.
+    /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.
     fn describe_standing(&self, followed: &FollowedChange) -> String {
         let id = followed.id;
         let is_own = self.change.id == Some(id);
@@ -244,7 +252,7 @@ impl ChangeWait<'_> {
                 undo: AutomaticUndo::Declined { reason },
                 ..
             }) => {
-                // Do not advise an undo, because what has kept the cluster from it may make it wrong or impossible.
+                // Do not suggest a manual undo: the cluster's reason for declining may make that wrong or impossible too.
                 return format!(
                     "change {id} was not undone, because {reason}; correct the cause, and apply the file again"
                 );
@@ -261,7 +269,7 @@ impl ChangeWait<'_> {
         format!("change {id} {state}; to take it back, run etcdctl undo {id}")
     }
 
-    /// Adds what was written to an error of the wait itself.
+    /// Appends a note to `exit` that the change was written, and that only the wait has failed.
     fn explain_error(&self, exit: Exit) -> Exit {
         let done = match self.verb {
             Verb::Apply { .. } => "the keys are applied",
@@ -282,7 +290,7 @@ pub(super) fn add_note(mut exit: Exit, note: &str) -> Exit {
 
 /// Counts the keys that a recorded change has added, changed and removed.
 async fn count_keys(session: &Session, id: u64) -> Result<AppliedChange, Exit> {
-    // Only the values tell the three kinds apart. They are not printed.
+    // Fetch secret values too, because only values distinguish added, changed and removed keys. They are not printed.
     let entry = session.client.fetch_secret_change(id).await?;
     let mut counts = AppliedChange {
         id: Some(id),

@@ -1,19 +1,19 @@
-//! The causes of waits, with the commands that end them.
+//! Explains why hosts are waiting for their turn, and which commands unblock them.
 
 use super::explain::{SilentHosts, to_line};
 use crate::fleet::rollout::{
     ListedBlocker, ListedHost, ListedRollout, Obstacle, OutCause, Overview,
 };
 
-/// The hosts that wait for one reason.
+/// A group of hosts that are waiting for the same reason.
 pub(crate) struct Waiters<'a> {
     hosts: Vec<&'a str>,
     obstacle: &'a Obstacle,
-    /// The exact cause for the first host, from cluster version 6 on.
+    /// The coordinator's details on what blocks the first host in `hosts`. `None` below cluster version 6.
     blocker: Option<&'a ListedBlocker>,
 }
 
-/// Groups the waiting hosts of a rollout by their reasons. Halts and hosts that are set aside have their own explanations.
+/// Groups the waiting hosts of a rollout by reason. Skips drained, halted and set-aside hosts, which are explained elsewhere.
 pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
     let mut groups: Vec<Waiters<'_>> = Vec::new();
 
@@ -39,7 +39,7 @@ pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
     groups
 }
 
-/// Lists the reboots that wait, each by itself.
+/// Lists the hosts that are waiting to reboot, with one entry per host.
 pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
     let waiters = overview.reboots.iter().filter_map(|reboot| {
         Some(Waiters {
@@ -51,7 +51,7 @@ pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
     waiters.collect()
 }
 
-/// Returns whether a host waits only because it is set aside.
+/// Returns whether a host is waiting only because the rollout set it aside after a failure.
 pub(super) fn awaits_retry(host: &ListedHost) -> bool {
     host.blocker
         .as_ref()
@@ -59,7 +59,7 @@ pub(super) fn awaits_retry(host: &ListedHost) -> bool {
 }
 
 impl Waiters<'_> {
-    /// Names the hosts, their reason, and the command that ends the wait.
+    /// Formats one line with the waiting hosts, their reason, and any command that unblocks them.
     pub(crate) fn describe(&self, silent: &SilentHosts) -> String {
         let verb = if self.hosts.len() == 1 {
             "waits"
@@ -74,7 +74,7 @@ impl Waiters<'_> {
         to_line(&text)
     }
 
-    /// Returns whether a host is one of the waiters, or the one that they wait for.
+    /// Returns whether `host` is one of the waiting hosts, or the host that blocks them.
     pub(super) fn involves(&self, host: &str) -> bool {
         self.hosts.contains(&host) || self.waits_for(host)
     }
@@ -83,12 +83,12 @@ impl Waiters<'_> {
         self.obstacle.host() == Some(host)
     }
 
-    /// Returns whether the coordinator has found that no pending turn can end the wait.
+    /// Returns whether the coordinator has found that these hosts stay blocked even after all pending turns finish.
     pub(crate) fn is_stuck(&self) -> bool {
         self.blocker.is_some_and(|blocker| blocker.is_stuck)
     }
 
-    /// Returns whether the awaited host is broken or drained, and so may not return without an operator.
+    /// Returns whether the blocking host is broken or drained, and so may not recover without an operator.
     pub(crate) fn may_need_operator(&self) -> bool {
         matches!(
             self.out_cause(),
@@ -96,7 +96,7 @@ impl Waiters<'_> {
         )
     }
 
-    /// Returns the host and the hook of an awaited turn, which may belong to another rollout.
+    /// Returns the host and hook name of the running turn that blocks these hosts. That turn may belong to another rollout.
     pub(super) fn awaited_turn(&self) -> Option<(&str, &str)> {
         let OutCause::Turn { hook } = self.out_cause()? else {
             return None;
@@ -124,7 +124,8 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Below cluster version 6, only a release ends a wait. Releasing a host that is at work would take two hosts out.
+        // Below cluster version 6, the only remedy is `rollout release`. Suggest it only for a silent, broken or drained
+        // host, because releasing a host that is still working would put two hosts out of service at once.
         let awaited = self.obstacle.host()?;
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;

@@ -1,4 +1,4 @@
-//! The time at which a wait gives up.
+//! The deadline of the commands that wait for a rollout, and the rules that extend it.
 
 use std::time::Duration;
 
@@ -13,22 +13,23 @@ use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::report::{DEAD, NOT_RUNNING};
 use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 
-/// The time without progress after which a wait without `--timeout` gives up, unless a live host is in a turn.
+/// The time without progress after which a wait without `--timeout` gives up, unless a live host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// The same limit during a turn whose hook may have died, because no report of its host can be read. It exceeds the sum of
-/// the default timeouts of a turn.
+/// The time without progress after which a wait gives up on a running turn whose host has no readable report, so that
+/// its hook may have died. It exceeds the sum of a turn's default timeouts.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The time between two checks of a long turn. An outage of the cluster that is shorter does not end the wait.
+/// The interval at which a long-running turn is checked and the deadline extended. A shorter cluster outage does not
+/// end the wait.
 const EXTENSION: Duration = Duration::from_secs(60);
 
-/// The time after which a poll is repeated at another member.
+/// The maximum time for one poll request, after which it is retried at another member.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(20);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The end of a wait: fixed with `--timeout`, and otherwise postponed by progress.
+/// The deadline for waiting on a rollout. It is fixed with `--timeout`, and otherwise extended whenever hosts make progress.
 pub(crate) struct WaitDeadline {
     timeout: Option<Duration>,
     last_progress: Instant,
@@ -55,7 +56,7 @@ impl WaitDeadline {
         }
     }
 
-    /// Repeats a request until a member answers or refuses it, or the time is over.
+    /// Retries a request across the members until it succeeds, is refused, or the deadline passes.
     pub(super) async fn retry<T, F>(
         &self,
         session: &Session,
@@ -80,14 +81,14 @@ impl WaitDeadline {
         }
     }
 
-    /// Returns whether the wait must give up. Without `--timeout`, a live host's turn or step postpones that.
+    /// Returns whether the deadline has passed. Without `--timeout`, first extends it if a live host is still working.
     pub(super) async fn check(
         &mut self,
         session: &Session,
         overview: &Overview,
         hooks: &[HookResult],
     ) -> bool {
-        // Extend ahead of the end, so that one failed poll does not end the wait.
+        // Extend the deadline well before it expires, so that one failed poll does not end the wait.
         let needs_extension = self.timeout.is_none() && self.remaining() < EXTENSION;
         if needs_extension && has_running_step(overview, hooks, self.last_progress.elapsed()) {
             self.end = Instant::now() + 2 * EXTENSION;
@@ -104,7 +105,7 @@ impl WaitDeadline {
         self.remaining().is_zero()
     }
 
-    /// Returns the state of the rollout once the deadline has passed.
+    /// Returns the timeout message, worded to follow "the rollout is".
     pub(super) fn describe(&self) -> String {
         match self.timeout {
             Some(timeout) => format!("not complete after {} s", timeout.as_secs_f64()),
@@ -116,17 +117,19 @@ impl WaitDeadline {
     }
 }
 
-/// Returns whether a hook runs a step outside any turn, or the coordinator is waiting for a service. Both have their own limits.
+/// Returns whether a hook outside any rollout is running, or the coordinator is waiting for a service to become healthy.
+/// Both activities have their own timeouts.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     let is_running = list_unregistered(overview, hooks)
         .iter()
         .any(|hook| matches!(hook.stage, HookStage::Changing | HookStage::RollingBack));
     let is_observed = hooks.iter().any(|hook| hook.stage == HookStage::Observing);
 
-    is_running || is_observed && idle < UNOBSERVED_TURN_LIMIT
+    is_running || (is_observed && idle < UNOBSERVED_TURN_LIMIT)
 }
 
-/// Returns whether a live host is in a turn, after `idle` without progress.
+/// Returns whether the hook of any running turn is alive. A hook without a report counts as alive until `idle`, the time
+/// without progress, reaches [`UNOBSERVED_TURN_LIMIT`].
 fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool {
     let trusts_records = idle < UNOBSERVED_TURN_LIMIT;
     list_running_turns(overview)
@@ -134,13 +137,13 @@ fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool 
         .any(|(host, hook)| is_hook_alive(reports, host, hook).unwrap_or(trusts_records))
 }
 
-/// Lists the host and the hook of each turn that the rollouts run or wait for, except those known to be stuck.
+/// Lists the host and hook name of each turn that is running in a rollout or blocking one. Skips turns known to be stuck.
 fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
     let mut turns = Vec::new();
 
     for rollout in &overview.rollouts {
         let waits = list_waiting_hooks(rollout);
-        let own = rollout
+        let running = rollout
             .hosts
             .iter()
             .filter(|host| matches!(host.phase, Phase::Changing | Phase::RollingBack))
@@ -148,7 +151,7 @@ fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
             .map(|host| (host.name.as_str(), rollout.group.hook.as_str()));
         let awaited = waits.iter().filter_map(Waiters::awaited_turn);
 
-        for (host, hook) in own.chain(awaited) {
+        for (host, hook) in running.chain(awaited) {
             let is_stuck = waits
                 .iter()
                 .any(|waiters| waiters.is_stuck() && waiters.waits_for(host));
@@ -160,7 +163,7 @@ fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
     turns
 }
 
-/// Returns whether a host reports that a hook's process runs, or none if the reports do not tell.
+/// Returns whether a hook's process is running according to its host's report, or `None` if no report mentions it.
 fn is_hook_alive(reports: &[Host], host: &str, hook: &str) -> Option<bool> {
     let report = reports.iter().find(|report| report.name == host)?;
     if matches!(report.state, Presence::Silent | Presence::Revoked) {

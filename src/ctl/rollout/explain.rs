@@ -1,4 +1,6 @@
-//! The explanations of halts and hosts that `rollout`, `host show` and `doctor` share. An advised command ends its line.
+//! Messages about halted rollouts and their hosts, shared by `rollout`, `host show` and `doctor`.
+//!
+//! A suggested command always comes last on its line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +14,7 @@ use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
-/// The timeout of a request that only adds to an explanation, and of the last one of a wait.
+/// The timeout for requests that only add detail to a message, and the minimum timeout for a poll near the deadline.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \
@@ -21,10 +23,10 @@ pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and rebo
 const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it and, with `show-output: readers`, so can \
      those who may read all keys of the hook; as root";
 
-/// The hosts of some rollouts whose daemons do not report.
+/// The rollout hosts whose daemons have stopped reporting.
 #[derive(Default)]
 pub(crate) struct SilentHosts {
-    /// None if they are not known.
+    /// The names of the silent hosts, or `None` if the host reports were not read.
     pub(super) names: Option<BTreeSet<String>>,
     pub(super) error: Option<String>,
 }
@@ -40,6 +42,7 @@ impl SilentHosts {
             Ok(Err(error)) => return fail(&error.to_string()),
             Err(_) => return fail("no response"),
         };
+
         let hosts = rollouts.iter().flat_map(|rollout| &rollout.hosts);
         let names = hosts
             .filter_map(|host| view.host(&host.name))
@@ -52,24 +55,26 @@ impl SilentHosts {
     }
 
     pub(super) fn has(&self, host: &str) -> bool {
-        self.names.as_ref().is_some_and(|all| all.contains(host))
+        self.names
+            .as_ref()
+            .is_some_and(|names| names.contains(host))
     }
 }
 
-/// Returns the name of a rollout.
+/// Returns a rollout's display name, such as `/config/lb (hook haproxy)`.
 pub(crate) fn describe(group: &Group) -> String {
     to_line(&format!("{} (hook {})", group.label(), group.hook))
 }
 
-/// Returns a host's own text on one line.
+/// Replaces control characters with spaces, so that untrusted text prints as one line.
 pub(crate) fn to_line(text: &str) -> String {
     text.replace(report::is_control, " ")
 }
 
-/// Returns the name of a host's phase for people. A waiting host is `halted` while the rollout is.
+/// Returns the display name of a host's phase. A waiting host is shown as `halted` while its rollout is halted.
 pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static str {
     let is_waiting =
-        host.phase == Phase::Waiting || host.phase == Phase::Applied && host.waits_for.is_some();
+        host.phase == Phase::Waiting || (host.phase == Phase::Applied && host.waits_for.is_some());
     let is_paused = host
         .blocker
         .as_ref()
@@ -92,7 +97,7 @@ pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static
     }
 }
 
-/// Returns the rollout, the host and the reason of a halt.
+/// Formats one line that names a halted rollout, the host that failed, and the reason.
 pub(crate) fn summarize_halt(group: &Group, halt: &ListedHalt) -> String {
     to_line(&format!(
         "{}: failed on {}: {}",
@@ -102,7 +107,7 @@ pub(crate) fn summarize_halt(group: &Group, halt: &ListedHalt) -> String {
     ))
 }
 
-/// Returns the lines below the summary of a halt: its cause and its remedies.
+/// Returns the detail lines for a halted rollout: the cause, followed by the suggested remedies.
 pub(crate) async fn detail_halt(
     session: &Session,
     rollout: &ListedRollout,
@@ -113,7 +118,7 @@ pub(crate) async fn detail_halt(
     lines
 }
 
-/// Returns the time, step and output of a halt, and the change that led to it.
+/// Describes the failure that halted a rollout: its time, step and output, and the change that led to it.
 pub(super) async fn describe_cause(
     session: &Session,
     rollout: &ListedRollout,
@@ -125,7 +130,7 @@ pub(super) async fn describe_cause(
     lines
 }
 
-/// Returns the time, the step and the output of a halt.
+/// Describes the hook step that halted a rollout: when it failed, its name, and its output.
 pub(super) fn describe_step(session: &Session, halt: &ListedHalt) -> Vec<String> {
     let facts = [
         halt.time
@@ -140,7 +145,7 @@ pub(super) fn describe_step(session: &Session, halt: &ListedHalt) -> Vec<String>
     lines.iter().map(|line| to_line(line)).collect()
 }
 
-/// Formats a number of seconds since 1970.
+/// Formats a Unix timestamp as a UTC date and time. Returns `None` if it is out of range.
 pub(super) fn format_time(seconds: u64) -> Option<String> {
     let time = Timestamp::from_second(i64::try_from(seconds).ok()?).ok()?;
     Some(time.strftime("%F %TZ").to_string())
@@ -150,7 +155,7 @@ pub(super) fn indent(lines: Vec<String>) -> impl Iterator<Item = String> {
     lines.into_iter().map(|line| format!("  {line}"))
 }
 
-/// Removes the output of failed steps, which may quote values.
+/// Removes the output of failed hook steps, because it may contain secret values.
 pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
     for rollout in rollouts {
         for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
@@ -161,7 +166,7 @@ pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
 
 /// Quotes the output of the failed step, or says who can read it and where.
 fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
-    // Unlike `rollout status`, this command still has the output after an undo.
+    // Suggest `host show`, because unlike `rollout status` it still has the output after an undo.
     let show = format_host_command("show", &halt.host);
 
     match &halt.output {
@@ -178,19 +183,25 @@ fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
     }
 }
 
-/// Returns the lines that hold only while a halt lasts.
+/// Returns the notes and suggested commands that apply only while the rollout is still halted.
 pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<String> {
     let mut lines = Vec::new();
-    for host in
-        (rollout.hosts.iter()).filter(|host| host.has_never_passed && host.phase == Phase::Waiting)
-    {
+    let waiting_for_first_files = rollout
+        .hosts
+        .iter()
+        .filter(|host| host.has_never_passed && host.phase == Phase::Waiting);
+    for host in waiting_for_first_files {
         lines.push(format!(
             "{} has no files that passed, and waits for the end of the halt",
             host.name
         ));
     }
 
-    if (rollout.hosts.iter()).any(|host| host.name == halt.host && host.phase.is_undone()) {
+    let has_rolled_back = rollout
+        .hosts
+        .iter()
+        .any(|host| host.name == halt.host && host.phase.is_undone());
+    if has_rolled_back {
         let preview = format_command("hook run --once", &[rollout.group.hook.as_str()], &[]);
         lines.push(format!(
             "to see the files that failed, on {}: {preview}",
@@ -211,7 +222,7 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
     lines.iter().map(|line| to_line(line)).collect()
 }
 
-/// Groups the hosts by their hook files, if those differ.
+/// Returns a note that lists which hosts share each version of the hook file, or `None` if all have the same file.
 pub(crate) fn describe_files(rollout: &ListedRollout) -> Option<String> {
     let mut files: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for host in &rollout.hosts {
@@ -219,25 +230,30 @@ pub(crate) fn describe_files(rollout: &ListedRollout) -> Option<String> {
             files.entry(file).or_default().push(&host.name);
         }
     }
+
     let mut groups = Vec::from_iter(files.values().map(|names| names.join(", ")));
     groups.sort();
-    (groups.len() > 1).then(|| {
-        to_line(&format!(
-            "the hook files differ: one on {}",
-            groups.join("; another on ")
-        ))
-    })
+    if groups.len() <= 1 {
+        return None;
+    }
+
+    Some(to_line(&format!(
+        "the hook files differ: one on {}",
+        groups.join("; another on ")
+    )))
 }
 
-/// Names the hosts whose hooks run a release without the shared rule.
+/// Returns an upgrade warning that names the hosts whose hooks predate release 0.3.0, or `None` if there are none.
 pub(crate) fn describe_old_agents(rollout: &ListedRollout) -> Option<String> {
     let old = rollout.hosts.iter().filter(|host| host.lacks_rule);
     let names = Vec::from_iter(old.map(|host| host.name.as_str())).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "the hook on {} lacks the rule of 0.3.0: its turn may end before the service is back, and rollout wait misses edits of \
+    if names.is_empty() {
+        return None;
+    }
+
+    Some(format!(
+        "the hook on {} lacks the rule of 0.3.0: its turn may end before the service is back, and rollout wait misses edits of \
              its file; upgrade, and restart etcd-hooks",
-            to_line(&names)
-        )
-    })
+        to_line(&names)
+    ))
 }

@@ -1,4 +1,4 @@
-//! The explanations of faults that halt nothing: hosts that are set aside or lack a service, and unhealthy instances.
+//! Messages about faults that do not halt a rollout: set-aside hosts, missing services and unhealthy service instances.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::fleet::rollout::advice::{format_command, format_host_command, format_
 use crate::fleet::rollout::state::Health;
 use crate::fleet::rollout::{ListedHost, ListedRollout, Obstacle, Overview};
 
-/// A host that is set aside, or whose service is not healthy after a change.
+/// A host that the rollout has set aside after a failure, or whose service is unhealthy after a change.
 pub(crate) struct HostFault<'a> {
     pub(crate) host: &'a str,
     pub(crate) summary: String,
@@ -16,11 +16,11 @@ pub(crate) struct HostFault<'a> {
     pub(crate) remedies: Vec<String>,
 }
 
-/// An instance that the cluster remembers, and that is not healthy.
+/// A service instance that is known to the cluster but not healthy.
 pub(crate) struct UnhealthyInstance<'a> {
     pub(crate) host: &'a str,
     pub(crate) text: String,
-    /// Whether it is missing although nobody has withdrawn or stopped it.
+    /// Whether the instance is missing although nobody has withdrawn or stopped it.
     pub(crate) is_lost: bool,
 }
 
@@ -35,7 +35,7 @@ impl HostFault<'_> {
     }
 }
 
-/// Lists the faults of a rollout's hosts, except of drained hosts and of the one that its halt names.
+/// Lists the faults of a rollout's hosts. Skips drained hosts and the host that halted the rollout.
 pub(crate) fn list_host_faults(rollout: &ListedRollout) -> Vec<HostFault<'_>> {
     let halting_host = rollout.halt.as_ref().map(|halt| &halt.host);
     rollout
@@ -46,7 +46,7 @@ pub(crate) fn list_host_faults(rollout: &ListedRollout) -> Vec<HostFault<'_>> {
         .collect()
 }
 
-/// Lists the remembered instances that are not healthy.
+/// Lists the known service instances that are not healthy, each with a message for the user.
 pub(crate) fn list_unhealthy_instances(overview: &Overview) -> Vec<UnhealthyInstance<'_>> {
     let mut unhealthy = Vec::new();
 
@@ -79,7 +79,7 @@ pub(crate) fn list_unhealthy_instances(overview: &Overview) -> Vec<UnhealthyInst
     unhealthy
 }
 
-/// Describes the lost instances on the hosts of the rollouts, and on the hosts that those wait for.
+/// Describes the lost service instances on hosts that take part in a rollout or block one.
 pub(super) fn describe_lost_instances(overview: &Overview) -> Vec<String> {
     let mut involved = BTreeSet::new();
     for host in overview.rollouts.iter().flat_map(|rollout| &rollout.hosts) {
@@ -106,7 +106,7 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
         (summary, fault.is_final)
     };
 
-    // During a halt, only the remedies of the halt let the rollout continue.
+    // Suggest no per-host remedies while the rollout is halted, because only ending the halt lets it continue.
     let mut remedies = Vec::new();
     if is_final && rollout.halt.is_none() {
         let show = format_host_command("show", name);
@@ -129,8 +129,8 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
     })
 }
 
-/// Returns whether a turn, a reboot or a failed change explains why a host's instance is missing. A release would
-/// then also end the protection that those give.
+/// Returns whether a turn, a reboot or a failed change explains why a host's service instance is missing.
+/// `rollout release` is unsafe in those cases, because other hosts would stop waiting for this host.
 fn is_changing_or_faulty(overview: &Overview, name: &str) -> bool {
     let is_out = overview.out.iter().any(|out| out.host == name);
     let has_unfinished_change = overview

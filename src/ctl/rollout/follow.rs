@@ -18,16 +18,18 @@ use crate::fleet::rollout::{
     ChangeOutcome, ChangeProgress, Group, HookStage, ProgressQuery, Supersession,
 };
 
-/// The longest wait for a leader, or for the first reports at a member that has just started, before anything is written.
+/// The time limit for finding the hooks before a change is written. It allows for a leader election, and for a newly
+/// started member to receive its first host reports.
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The state hooks that watch some prefixes.
+/// The state hooks that `apply --wait` or `undo --wait` waits for, selected by the key prefixes that they watch.
 pub(crate) struct AwaitedHooks {
     pub(crate) rollouts: AwaitedRollouts,
     query: ProgressQuery,
-    /// The rollouts among the hooks.
+    /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
-    /// The changes that were in progress before the command wrote. A later query could miss one that has just been undone.
+    /// The IDs of the changes that were in progress before this command wrote its own. They are read up front, because a
+    /// later query could miss a change that has just been undone.
     earlier_changes: Vec<u64>,
 }
 
@@ -36,7 +38,7 @@ impl AwaitedHooks {
     ///
     /// # Errors
     ///
-    /// There is none, or the cluster does not list them.
+    /// Fails if no hook matches, or if the cluster does not return the list.
     pub(crate) async fn find(
         session: &Session,
         api: Api,
@@ -53,13 +55,14 @@ impl AwaitedHooks {
             let progress = deadline
                 .retry(session, || session.client.fetch_progress(&query))
                 .await?;
-            if progress
+            let has_checked_hook = progress
                 .hooks
                 .iter()
-                .any(|hook| hook.stage != HookStage::Unchecked)
-            {
+                .any(|hook| hook.stage != HookStage::Unchecked);
+            if has_checked_hook {
                 break progress;
             }
+
             if !progress.lacks_reports || deadline.remaining().is_zero() {
                 return Err(refuse_unwatched(session, query, &progress).await);
             }
@@ -86,14 +89,14 @@ impl AwaitedHooks {
         })
     }
 
-    /// Follows a change or, if the hooks apply later values in its place, the change that has those.
+    /// Waits for the outcome of change `id`. If the hooks apply a later change instead, waits for that change and returns it.
     pub(crate) async fn follow(
         &self,
         session: &Session,
         id: u64,
         deadline: &mut WaitDeadline,
     ) -> Result<FollowedChange, Exit> {
-        // A probe only spares the hooks their debounce, so its failure does not matter.
+        // Probe the hooks, so that they skip their debounce delay. Ignore errors, because the probe only saves time.
         let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
 
         let mut followed = self.poll(session, id, deadline).await?;
@@ -115,7 +118,7 @@ impl AwaitedHooks {
         Ok(followed)
     }
 
-    /// Follows the changes that were in progress before the command, and returns the first that does not succeed.
+    /// Waits for the changes that were in progress before this command, and returns the first that does not succeed.
     pub(crate) async fn adopt_earlier_changes(
         &self,
         session: &Session,
@@ -130,7 +133,7 @@ impl AwaitedHooks {
 
             match &followed.progress.outcome {
                 None | Some(ChangeOutcome::Succeeded) => {}
-                // Its values were gone before this command began, so only their replacement counts.
+                // Skip a change that was superseded before this command began, because only its replacement matters.
                 Some(ChangeOutcome::Superseded { by, .. }) if self.earlier_changes.contains(by) => {
                 }
                 Some(_) => return Ok(Some(followed)),
@@ -139,7 +142,7 @@ impl AwaitedHooks {
         Ok(None)
     }
 
-    /// Prints the steps of one change until it has ended or the time is over.
+    /// Polls change `id` and prints its progress, until the change ends or the deadline passes.
     async fn poll(
         &self,
         session: &Session,
@@ -154,7 +157,7 @@ impl AwaitedHooks {
             ..self.query.clone()
         };
 
-        // Read the rollouts last, so that they have the halt behind a failure.
+        // Read the rollouts after the progress, so that they include the halt for any failure that the progress reports.
         let read = || async {
             let progress = session.client.fetch_progress(&query).await?;
             Ok::<_, RecordError>((progress, self.rollouts.fetch(session, &[]).await?))
@@ -174,11 +177,12 @@ impl AwaitedHooks {
                 }
             }
 
-            if steps.print(
+            let has_advanced = steps.print(
                 session,
                 &followed.overview,
                 followed.list_live_steps(&previous),
-            ) {
+            );
+            if has_advanced {
                 deadline.note_progress();
             }
             if followed.has_ended() {

@@ -1,4 +1,4 @@
-//! The state of a change that a command has followed, as text and as JSON.
+//! Formats the state of an awaited change as text and as JSON.
 
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ use crate::fleet::rollout::{
     ListedRollout, Overview, Phase, Supersession, Suspect,
 };
 
-/// A change, with its hooks and the rollouts of the command's prefixes at the last poll.
+/// The state of an awaited change at the last poll: the progress of its hooks, and the related rollouts.
 pub(crate) struct FollowedChange {
     pub(crate) id: u64,
     pub(crate) progress: ChangeProgress,
@@ -53,7 +53,7 @@ impl FollowedChange {
         )
     }
 
-    /// Returns whether one of its failures has halted a rollout, even if that halt has ended.
+    /// Returns whether this change has halted a rollout, even if an undo or a later change has since ended the halt.
     pub(crate) fn has_caused_halt(&self) -> bool {
         self.progress
             .hooks
@@ -61,7 +61,7 @@ impl FollowedChange {
             .any(|hook| self.find_halt(hook).is_some())
     }
 
-    /// Returns whether the outcome is final, the rollbacks are over, and an automatic undo has its ID.
+    /// Returns whether polling can stop: the outcome is final, all rollbacks have finished, and any automatic undo is recorded.
     pub(super) fn has_ended(&self) -> bool {
         match self.progress.outcome {
             None | Some(ChangeOutcome::Succeeded) => true,
@@ -73,7 +73,7 @@ impl FollowedChange {
         }
     }
 
-    /// Returns whether the leader or a host has yet to take note of the change.
+    /// Returns whether the leader or a host has not yet acknowledged the change.
     pub(super) fn awaits_confirmation(&self) -> bool {
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
@@ -93,14 +93,15 @@ impl FollowedChange {
             .collect()
     }
 
-    /// Lists the steps for the progress lines, given the hooks of the previous poll.
+    /// Lists the hook states to print as progress lines. `previous` holds the hooks from the preceding poll.
     pub(super) fn list_live_steps(&self, previous: &[HookResult]) -> Vec<HookLine<'_>> {
         let mut steps = self.list_steps();
         if !self.is_in_progress() {
             return steps;
         }
 
-        // A change that repairs a host finds the failure and the halt of an earlier change, which are not its own steps.
+        // Show halts and newly seen failures as "waiting", because they may be left over from an earlier change that
+        // this change is about to repair.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             if is_new_failure || step.state == name_stage(HookStage::Halted) {
@@ -111,7 +112,7 @@ impl FollowedChange {
         steps
     }
 
-    /// Formats a line for each host of each rollout, and then for each other hook.
+    /// Formats one status line per host and hook. Hooks that take part in a rollout come first.
     pub(crate) fn format_hosts(&self) -> String {
         let mut lines = self.list_steps();
 
@@ -146,11 +147,11 @@ impl FollowedChange {
         let hooks = &self.progress.hooks;
         let mut rollouts = self.overview.rollouts.clone();
 
-        // Scripts read the cause of a failure from `halt`, which an automatic undo ends at once.
+        // Put back the halt that the automatic undo has cleared, because scripts read the cause of a failure from `halt`.
         if self.is_undone_by_cluster() {
             for rollout in &mut rollouts {
-                let mut own_hooks = hooks.iter().filter(|hook| hook.group == rollout.group);
-                if let Some(halt) = own_hooks.find_map(|hook| self.find_halt(hook)) {
+                let mut rollout_hooks = hooks.iter().filter(|hook| hook.group == rollout.group);
+                if let Some(halt) = rollout_hooks.find_map(|hook| self.find_halt(hook)) {
                     rollout.halt = Some(halt.clone());
                 }
             }
@@ -200,7 +201,7 @@ impl FollowedChange {
         lines.join("\n")
     }
 
-    /// Returns whether the keys still have its values, so that the present state of the rollouts is about them.
+    /// Returns whether the change is still in effect (neither undone nor superseded), so that the rollouts' state reflects it.
     pub(crate) fn is_standing(&self) -> bool {
         !self.is_superseded() && !self.is_undone_by_cluster() && self.progress.undone_by.is_none()
     }
@@ -245,7 +246,7 @@ impl FollowedChange {
             halt.host == hook.host && Some(&halt.reason) == hook.reason.as_ref()
         };
 
-        // While the change stands, a halt that has ended is about earlier values.
+        // Ignore an ended halt while the change is still in effect, because such a halt belongs to an earlier change.
         if self.is_standing() {
             rollout.halt.iter().find(is_of_hook)
         } else {
@@ -257,7 +258,7 @@ impl FollowedChange {
         }
     }
 
-    /// Returns a hook's state, with the details that only its rollout has.
+    /// Builds a hook's status line, refined with the host's phase and wait reason if the hook is part of a rollout.
     fn to_step<'a>(&'a self, hook: &'a HookResult) -> HookLine<'a> {
         let mut step = HookLine::new(hook);
         if self.is_superseded() && hook.stage == HookStage::Applied {
@@ -313,7 +314,7 @@ impl FollowedChange {
         }
     }
 
-    /// Describes the hooks that have failed or, after a timeout, that hold the change up.
+    /// Describes the hooks that have failed and, after a timeout, the hooks that are delaying the change.
     async fn describe_causes(&self, session: &Session) -> Vec<String> {
         let is_cause = |hook: &&HookResult| {
             let is_queued =
@@ -322,7 +323,8 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Accept an older failure only from a hook that may have been failing before the change.
+        // Ignore failures from before a suspected or superseded change. In other cases, the hook may have been failing
+        // already, so an older failure is relevant.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)
@@ -353,11 +355,11 @@ impl FollowedChange {
                 return explain::describe_step(session, halt);
             }
 
-            // The halt can overtake the report that has its output.
+            // Fetch the output from the host's report, because the halt can be recorded before that report arrives.
             return detail_hook(session, hook, halt.index).await;
         }
 
-        // No step has failed on a host whose service is merely down, and the notes of its rollout have the advice.
+        // Add no details if only the host's service is down: no step has failed, and the rollout's notes give the advice.
         let is_only_down = find_participant(&self.overview, hook)
             .is_some_and(|host| host.service_fault.is_some() && !host.phase.is_failure());
         if is_only_down {
@@ -366,7 +368,7 @@ impl FollowedChange {
         detail_hook(session, hook, min_index).await
     }
 
-    /// Describes what holds up its rollouts now, with the commands that help.
+    /// Describes what currently blocks this change's rollouts, with the commands that unblock them.
     fn list_remedies(&self) -> Vec<String> {
         let mut lines = Vec::new();
 
@@ -392,7 +394,7 @@ impl FollowedChange {
         lines
     }
 
-    /// Names the change with which someone has undone or replaced this one.
+    /// Returns a message that names the later change which manually undid or superseded this change, if any.
     fn describe_replacement(&self) -> Option<String> {
         let id = self.id;
         if let Some(undo) = self.progress.undone_by

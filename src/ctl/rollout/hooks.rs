@@ -1,4 +1,4 @@
-//! The state hooks as the coordinator rates them, from cluster version 6 on.
+//! Formats the status of state hooks, which the coordinator reports from cluster version 6 on.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 
-/// The number of failed hooks whose output a wait prints. Without `rollout`, all hosts usually fail in the same way.
+/// The maximum number of failed hooks whose output is printed. Without `rollout`, all hosts usually fail in the same way.
 pub(super) const DETAILED_FAILURES_MAX: usize = 3;
 
-/// The state of one host's hook, in the words that a wait prints.
+/// The status line for one hook on one host, as the waiting commands print it.
 pub(super) struct HookLine<'a> {
     pub(super) group: &'a Group,
     pub(super) host: &'a str,
@@ -51,7 +51,7 @@ impl<'a> HookLine<'a> {
         ))
     }
 
-    /// Returns its line of standard output.
+    /// Formats the complete line for stdout, including the hook's label and the newline.
     pub(super) fn format(&self, overview: &Overview) -> String {
         format!(
             "{}{}\n",
@@ -78,7 +78,7 @@ pub(super) fn name_stage(stage: HookStage) -> &'static str {
     }
 }
 
-/// Returns the start of a line about a hook. The lines of the only rollout have none.
+/// Returns the hook's name as a line prefix, or an empty string if `group` is the only rollout in `overview`.
 pub(super) fn format_label(overview: &Overview, group: &Group) -> String {
     match overview.rollouts.as_slice() {
         [only] if only.group == *group => String::new(),
@@ -93,7 +93,7 @@ pub(super) fn find_rollout<'a>(overview: &'a Overview, group: &Group) -> Option<
         .find(|rollout| rollout.group == *group)
 }
 
-/// Returns a hook's record in its rollout, or none if it takes part in no rollout.
+/// Returns the rollout's entry for the hook's host, or `None` if the hook takes part in no rollout.
 pub(super) fn find_participant<'a>(
     overview: &'a Overview,
     hook: &HookResult,
@@ -123,7 +123,7 @@ pub(super) fn list_hosts_at(
     Vec::from_iter(names)
 }
 
-/// Returns whether a hook in this stage keeps a wait from succeeding.
+/// Returns whether a hook in this stage is pending or has failed, either of which keeps `--wait` from succeeding.
 pub(super) fn is_unfinished(stage: HookStage) -> bool {
     stage.is_pending() || stage.is_failure()
 }
@@ -143,7 +143,7 @@ pub(super) fn summarize_hook(hook: &HookResult) -> String {
     to_line(&line)
 }
 
-/// Returns the step and the output of a hook's failure at or after an index, or else the command that shows more.
+/// Returns detail lines for a hook: the step and output of a failure at `min_index` or later, or else commands to investigate.
 pub(super) async fn detail_hook(
     session: &Session,
     hook: &HookResult,

@@ -31,7 +31,7 @@ use super::{Exit, GlobalOptions, args, global, session};
 use crate::agent::hook::Api;
 use crate::client::RecordError;
 
-/// Returns the command line.
+/// Returns the clap definition of `etcdctl rollout` and its subcommands.
 pub(crate) fn command() -> Command {
     let verb = |name, about, help| {
         Command::new(name).about(about).after_help(help).args([
@@ -120,7 +120,7 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// Runs a subcommand.
+/// Runs the `etcdctl rollout` subcommand that `matches` selects.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage(
@@ -128,9 +128,15 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ));
     };
     let selection = RolloutSelection::read(matches);
-    // For `wait`, `--timeout` is not that of each response.
+
+    // Take `--timeout` out of the session options for `wait`, where it limits the whole wait instead of each response.
     let mut global = global.clone();
-    let limit = global.timeout.take_if(|_| verb == "wait");
+    let limit = if verb == "wait" {
+        global.timeout.take()
+    } else {
+        None
+    };
+
     session::run(&global, async |session| {
         let overview = session.client.fetch_rollouts().await?;
         let overview = selection.filter(overview)?;

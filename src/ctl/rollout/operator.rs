@@ -7,7 +7,7 @@ use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::{format_resume, format_unpause};
 use crate::fleet::rollout::{Group, ListedRollout, Order, Overview, Phase};
 
-/// Begins or ends the pauses of the rollouts.
+/// Pauses or unpauses each rollout in `overview`.
 pub(super) async fn set_pause(
     session: &Session,
     overview: Overview,
@@ -29,7 +29,7 @@ pub(super) async fn set_pause(
                 exit.message += &format!(": this needs write permission for {key}");
             }
 
-            // Name the rollouts that have changed, because the caller may lack the permission for only this one.
+            // List the rollouts that were already updated, because the caller may lack permission for only this rollout.
             exit.message
                 .extend(lines.iter().map(|line| format!("\n{line}")));
             return Err(exit);
@@ -51,10 +51,11 @@ pub(super) async fn set_pause(
         }
         lines.push(line);
     }
+
     print_done(session, &lines.join("\n"))
 }
 
-/// Ends the halts of the rollouts, and lets their hosts that are set aside try again.
+/// Resumes each halted rollout in `overview`, and lets set-aside hosts try again.
 pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), Exit> {
     let mut lines = Vec::new();
 
@@ -82,10 +83,11 @@ pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), 
         };
         session.client.send_order(&order).await?;
     }
+
     print_done(session, &lines.join("\n"))
 }
 
-/// Takes a host's turn in each of the rollouts.
+/// Revokes the turn of host `name` in each rollout in `overview`, so that other hosts can proceed.
 pub(super) async fn release(session: &Session, overview: Overview, name: &str) -> Result<(), Exit> {
     let mut lines = Vec::new();
 
@@ -93,6 +95,7 @@ pub(super) async fn release(session: &Session, overview: Overview, name: &str) -
         let Some(host) = hosts.iter().find(|host| host.name == name) else {
             continue;
         };
+
         let state = if host.has_turn || host.phase == Phase::RolledBack {
             "released"
         } else {
@@ -115,7 +118,7 @@ pub(super) async fn release(session: &Session, overview: Overview, name: &str) -
     print_done(session, &lines.join("\n"))
 }
 
-/// Ends all that a host holds up, also outside its rollouts, and names the instances that the cluster forgets.
+/// Stops all rollouts and reboots from waiting for host `name`, and prints the service instances that the cluster forgets.
 pub(super) async fn release_everywhere(
     session: &Session,
     overview: Overview,
@@ -133,7 +136,7 @@ pub(super) async fn release_everywhere(
     }
 
     let mut text = format!("Host {name} released: no rollout or reboot waits for it");
-    // The release has succeeded even if this request fails.
+    // List the forgotten instances if possible. Ignore an error here, because the release has already succeeded.
     if let Ok(after) = session.client.fetch_rollouts().await {
         let remaining = list_instance_keys(&after, name);
         for key in remembered.iter().filter(|key| !remaining.contains(key)) {
@@ -143,7 +146,7 @@ pub(super) async fn release_everywhere(
     print_done(session, &text)
 }
 
-/// Overrides a host's waits in the rollouts.
+/// Lets host `name` proceed in the rollouts in `overview` without waiting for the health of other hosts.
 pub(super) async fn override_waits(
     session: &Session,
     overview: Overview,
@@ -163,7 +166,8 @@ pub(super) async fn override_waits(
     if registered.is_empty() {
         return Err(refuse_host(name));
     }
-    // If the host seems to wait nowhere, let the cluster decide and explain its refusal.
+
+    // If the host does not appear to be waiting, send the override anyway, so that the cluster decides and explains a refusal.
     let groups = if waiting.is_empty() {
         registered
     } else {
@@ -177,12 +181,12 @@ pub(super) async fn override_waits(
     print_done(session, &lines.join("\n"))
 }
 
-/// Overrides all waits of a host, including that of its reboot.
+/// Lets all waiting hooks of host `name`, and its reboot, proceed without waiting for the health of other hosts.
 pub(super) async fn override_everywhere(session: &Session, name: &str) -> Result<(), Exit> {
     print_done(session, &send_override(session, name, None).await?)
 }
 
-/// Sends an override, and returns a line that says what it takes down.
+/// Sends an override for host `name`, and returns a message that names the consequence, such as a service going down.
 async fn send_override(
     session: &Session,
     name: &str,

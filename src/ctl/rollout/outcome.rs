@@ -1,4 +1,4 @@
-//! The result of a wait, as text and as JSON.
+//! Formats the result of waiting for rollouts as text and as JSON.
 
 use std::collections::BTreeSet;
 
@@ -22,33 +22,33 @@ use crate::util::plural::counted;
 
 const UNCONFIRMED: &str = "has not confirmed its files";
 
-/// The end of a wait.
+/// The reason why waiting for a rollout has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitOutcome {
-    /// All hosts that are not drained or silent have the change.
+    /// Every host that is neither drained nor silent has applied the change.
     Applied,
-    /// The change has failed on a host. Only the report of a proven host may cause an undo.
+    /// The change has failed on a host. An automatic undo requires `is_proven`: the host authenticated under its name.
     Halted {
         is_proven: bool,
     },
-    /// All hosts have the change, except some whose faults are not blamed on it.
+    /// All hosts have applied the change, except for faulty hosts whose faults are not attributed to the change.
     FaultyHosts,
-    /// A hook without `rollout` is failing, or some hook cannot try the keys.
+    /// A hook without `rollout` is failing, or some hook cannot start applying the keys.
     FailedHooks,
-    /// A later change has undone it, or has replaced it after a failure.
+    /// A later change has undone the awaited change, or has replaced it after a failure.
     Superseded,
     TimedOut,
 }
 
-/// The outcome of a wait, with the rollouts at its end.
+/// The outcome of waiting for rollouts, with their final state and the failure message.
 pub(crate) struct WaitReport {
     pub(crate) outcome: WaitOutcome,
     overview: Overview,
     targets: WaitTargets,
-    /// Not read after a success.
+    /// The hosts that have stopped reporting. Fetched only if the wait has failed.
     silent: SilentHosts,
     failure: Option<String>,
-    /// The cause of each halt, without what an undo outdates.
+    /// The lines that describe the cause of each halt. They omit the remedies, which no longer apply after an undo.
     pub(crate) causes: Vec<String>,
 }
 
@@ -64,7 +64,9 @@ impl WaitReport {
         }
     }
 
-    /// Composes the message of a failure, which ends with the remarks. After a list of the hosts, it repeats only those with a remedy.
+    /// Builds and stores the failure message, with `remarks` at its end. Does nothing after a success.
+    ///
+    /// Set `has_host_list` if the caller prints all hosts itself. The message then repeats only the hosts that have a remedy.
     pub(super) async fn explain(
         &mut self,
         session: &Session,
@@ -103,8 +105,10 @@ impl WaitReport {
             });
             let notes = hosts.filter_map(|host| {
                 let remedy = self.advise(rollout, host);
-                (!has_host_list || !remedy.is_empty())
-                    .then(|| self.describe_host(rollout, host) + &remedy)
+                if has_host_list && remedy.is_empty() {
+                    return None;
+                }
+                Some(self.describe_host(rollout, host) + &remedy)
             });
             let notes = notes.chain(list_notes(rollout, &self.silent));
             lines.extend(notes.map(|note| format!("{}: {note}", describe(&rollout.group))));
@@ -126,12 +130,12 @@ impl WaitReport {
         self.failure = Some(lines.join("\n"));
     }
 
-    /// Removes the output of failed steps, which may quote values, from the JSON.
+    /// Removes the output of failed hook steps from the JSON, because it may contain secret values.
     pub(super) fn hide_output(&mut self) {
         explain::hide_output(&mut self.overview.rollouts);
     }
 
-    /// Formats a line for each host of each rollout, and then for each other hook.
+    /// Formats one status line per host and hook. Hooks that take part in a rollout come first.
     pub(crate) fn format_hosts(&self) -> String {
         let mut text = String::new();
         for (rollout, host) in self.list_hosts() {
@@ -172,7 +176,7 @@ impl WaitReport {
         })
     }
 
-    /// Returns whether a proven host has halted a rollout that follows one of these keys.
+    /// Returns whether an authenticated host has halted a rollout that watches one of `keys`.
     pub(crate) fn is_halted_at(&self, keys: &[String]) -> bool {
         self.overview.rollouts.iter().any(|rollout| {
             rollout.halt.as_ref().is_some_and(|halt| halt.is_proven)
@@ -181,21 +185,24 @@ impl WaitReport {
         })
     }
 
-    /// Returns whether the wait has left out every hook, so that it says nothing about the keys.
+    /// Returns whether every hook was skipped, in which case no host has confirmed that the keys work.
     pub(crate) fn has_skipped_all(&self) -> bool {
         let hooks = &self.targets.hooks;
         !hooks.is_empty() && hooks.iter().all(|hook| hook.stage.is_left_out())
     }
 
-    /// Fails with the explanation, unless the change is applied.
+    /// Returns `Ok` if the change was applied, or else an error with the failure message.
     pub(crate) fn to_result(&self) -> Result<(), Exit> {
-        (self.failure.as_deref()).map_or(Ok(()), |text| Err(Exit::incomplete(text)))
+        match self.failure.as_deref() {
+            Some(text) => Err(Exit::incomplete(text)),
+            None => Ok(()),
+        }
     }
 
     /// Prints the result of `rollout wait`.
     pub(super) fn print(&self, output: Output) -> Result<(), Exit> {
         if self.failure.is_some() {
-            // A closed pipe must not turn the failure into a success.
+            // Ignore print errors, because a closed pipe would turn the failure into exit status 0.
             let _ = output.print_result("", &self.to_json());
             return self.to_result();
         }
@@ -214,10 +221,12 @@ impl WaitReport {
             for host in skipped {
                 text += &format!("{name}: {}\n", self.describe_host(rollout, host));
             }
+
             if let Some(note) = explain::describe_old_agents(rollout) {
                 stderr::line(format_args!("etcdctl: warning: {name}: {note}"));
             }
         }
+
         if !self.overview.has_rule {
             stderr::line(format_args!("etcdctl: warning: {}", explain::OLD_CLUSTER));
         }
@@ -227,7 +236,7 @@ impl WaitReport {
     fn list_hosts(&self) -> Vec<(&ListedRollout, &ListedHost)> {
         let rollouts = self.overview.rollouts.iter();
         rollouts
-            .flat_map(|one| one.hosts.iter().map(move |host| (one, host)))
+            .flat_map(|rollout| rollout.hosts.iter().map(move |host| (rollout, host)))
             .collect()
     }
 
@@ -291,7 +300,7 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait has timed out on a host that had nothing to do but confirm: its phase may be outdated.
+    /// Returns whether the wait timed out before an idle host confirmed its files. Such a host's phase may be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn
@@ -299,16 +308,17 @@ impl WaitReport {
             && self.targets.is_unconfirmed(rollout, host)
     }
 
-    /// Returns the remedy for a host that the wait has given up on, and that no other host holds up.
+    /// Returns suggested commands for a stuck host that the wait has given up on, or an empty string for any other host.
     fn advise(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
+        let has_no_known_cause = host.waits_for.is_none()
+            && !host.has_turn
+            && !host.is_held()
+            && host.set_aside.is_none()
+            && host.service_fault.is_none()
+            && rollout.halt.is_none();
         let is_stuck = self.silent.has(&host.name)
             || self.is_unresponsive(rollout, host)
-            || host.waits_for.is_none()
-                && !host.has_turn
-                && !host.is_held()
-                && host.set_aside.is_none()
-                && host.service_fault.is_none()
-                && rollout.halt.is_none();
+            || has_no_known_cause;
         let has_given_up = matches!(
             self.outcome,
             WaitOutcome::TimedOut | WaitOutcome::FailedHooks

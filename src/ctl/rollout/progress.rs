@@ -1,4 +1,4 @@
-//! The lines that a wait prints while it lasts, and whether the rollouts still advance.
+//! Prints progress lines while a command waits for rollouts, and detects whether the rollouts still advance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,19 +11,19 @@ use crate::ctl::session::Session;
 use crate::fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
 use crate::host::stderr;
 
-/// The steps that a wait has seen.
+/// The host states seen in earlier polls, kept to print only changes and to detect progress.
 #[derive(Default)]
 pub(super) struct WaitProgress {
-    /// The name of the last printed step of each host.
+    /// The last printed state, by hook and host name.
     printed: BTreeMap<(Group, String), &'static str>,
-    /// The steps and the reasons for waiting so far. A repetition is no progress, because a failing host retries forever.
+    /// All host states and wait reasons seen so far. Only new entries are progress, because a failing host retries forever.
     seen: BTreeSet<(Group, String)>,
-    /// The warnings about the waits that were stuck at the last poll.
+    /// The warnings about stuck hosts from the last poll, kept to avoid repeating them.
     stuck: BTreeSet<String>,
 }
 
 impl WaitProgress {
-    /// Prints the new steps and the waits that have become stuck. Returns whether anything has advanced.
+    /// Prints changed host states, and warns about newly stuck hosts. Returns whether any rollout has made progress.
     pub(super) fn print(
         &mut self,
         session: &Session,
@@ -65,7 +65,8 @@ impl WaitProgress {
         self.seen.len() > seen_before
     }
 
-    /// Returns a line such as `[1/3] w2: changing` for each host of one hook whose step differs from its last one.
+    /// Returns a line such as `[1/3] w2: changing` for each host whose state has changed, and records the state as printed.
+    /// All `steps` must belong to the same hook.
     fn take_new_steps(&mut self, steps: &[HookLine<'_>]) -> Vec<String> {
         let to_id = |step: &HookLine<'_>| (step.group.clone(), step.host.to_owned());
         let has_begun = |step: &&HookLine<'_>| {
@@ -96,14 +97,14 @@ impl WaitProgress {
     }
 }
 
-/// Prints a line to standard error, except with JSON, where scripts parse all of that as the error.
+/// Prints a line to stderr. Prints nothing with JSON output, because scripts then parse all of stderr as the error.
 pub(crate) fn print_progress(session: &Session, line: &str) {
     if session.output != Output::Json {
         stderr::line(line);
     }
 }
 
-/// Lists the step of each hook on its way to the targets of a wait.
+/// Lists the current status line of each hook on each host, except for drained hosts in rollouts.
 pub(super) fn list_steps<'a>(
     targets: &'a WaitTargets,
     overview: &'a Overview,
@@ -122,7 +123,7 @@ pub(super) fn list_steps<'a>(
     steps
 }
 
-/// Returns a host's step. It is a wait without a reason while the host's record may be about an earlier change.
+/// Returns a host's status line. Shows a plain "waiting" while the host's record may still describe an earlier change.
 fn find_step<'a>(
     targets: &WaitTargets,
     rollout: &'a ListedRollout,

@@ -1,4 +1,4 @@
-//! The choice of the rollouts that a command is about.
+//! Selects the rollouts that a command acts on.
 
 use clap::ArgMatches;
 
@@ -7,22 +7,22 @@ use crate::api::Api;
 use crate::ctl::{Exit, args};
 use crate::fleet::rollout::{ListedRollout, Overview};
 
-/// The rollouts that a command is about.
+/// A filter for the rollouts that a command acts on.
 pub(super) enum RolloutSelection {
-    /// Those that a command line names.
+    /// The rollouts that match the key, `--api` and `--hook` on the command line.
     Named {
         key: Option<String>,
         api: Option<Api>,
         hook: Option<String>,
     },
-    /// Those with a key at, above or below one of the prefixes.
+    /// The rollouts that watch a key at, above or below one of the prefixes.
     Overlapping { api: Api, prefixes: Vec<String> },
 }
 
 impl RolloutSelection {
     pub(super) fn read(matches: &ArgMatches) -> Self {
         let key = args::text(matches, "key");
-        // As tables show a v3 key.
+        // Accept a `v3:` prefix, because that is how tables print v3 keys.
         let labelled = key.and_then(|key| key.strip_prefix("v3:"));
         let api = args::text(matches, "api").and_then(Api::from_name);
         Self::Named {
@@ -32,7 +32,7 @@ impl RolloutSelection {
         }
     }
 
-    /// Returns whether it also selects hooks without `rollout`, which only the coordinator knows.
+    /// Returns whether the selection includes hooks without `rollout`. Only a cluster with a coordinator lists those.
     pub(super) fn has_all_hooks(&self, overview: &Overview) -> bool {
         overview.has_coordinator && matches!(self, Self::Overlapping { .. })
     }
@@ -48,7 +48,7 @@ impl RolloutSelection {
         )
     }
 
-    /// Returns the key of the command line, as a keyspace spells it.
+    /// Returns the key from the command line, normalized for the keyspace `api`.
     pub(super) fn to_key(&self, api: Api) -> Option<String> {
         match self {
             Self::Named { key, .. } => api.to_key(key.as_deref()?),
@@ -56,7 +56,7 @@ impl RolloutSelection {
         }
     }
 
-    /// Lists the keys that the caller has named.
+    /// Lists the keys or prefixes that the user has selected, each with its keyspace.
     pub(super) fn list_prefixes(&self) -> Vec<(Api, String)> {
         match self {
             Self::Named { .. } => {
@@ -71,7 +71,7 @@ impl RolloutSelection {
         }
     }
 
-    /// Keeps the selected rollouts. Fails if a key is named that has none, so that a typing error is no success.
+    /// Keeps only the selected rollouts. Fails if a named key matches no rollout, so that a typo does not look like success.
     pub(super) fn filter(&self, mut overview: Overview) -> Result<Overview, Exit> {
         overview
             .rollouts
@@ -80,18 +80,22 @@ impl RolloutSelection {
             .rollouts
             .first()
             .map(|rollout| rollout.group.clone());
+
         let (api, named) = match self {
             Self::Named { api, key, .. } => (*api, key.clone()),
             Self::Overlapping { api, prefixes } => (Some(*api), Some(prefixes.join(" or "))),
         };
-        (overview.rollouts).retain(|rollout| api.is_none_or(|api| api == rollout.group.api));
-        if self.has_all_hooks(&overview) {
+        overview
+            .rollouts
+            .retain(|rollout| api.is_none_or(|api| api == rollout.group.api));
+        if self.has_all_hooks(&overview) || !overview.rollouts.is_empty() {
             return Ok(overview);
         }
 
-        let Some(key) = named.filter(|_| overview.rollouts.is_empty()) else {
+        let Some(key) = named else {
             return Ok(overview);
         };
+
         let cause = match elsewhere {
             Some(group) => format!(
                 "; {} follows the other keyspace, {}",
@@ -106,7 +110,7 @@ impl RolloutSelection {
         )))
     }
 
-    /// Returns whether a rollout is selected, apart from its keyspace.
+    /// Returns whether a rollout matches the selected keys and hook name, regardless of its keyspace.
     fn has_keys_of(&self, rollout: &ListedRollout) -> bool {
         let group = &rollout.group;
         match self {

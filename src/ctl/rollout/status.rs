@@ -1,4 +1,4 @@
-//! `etcdctl rollout status`, and the part of `host show` about halts and waits.
+//! `etcdctl rollout status`, and the rollout section of `etcdctl host show`.
 
 use serde_json::json;
 
@@ -37,14 +37,14 @@ pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Ex
     Ok(session.output.print_result(&parts.join("\n"), &json)?)
 }
 
-/// Formats the halts of a host's rollouts, its faults, its waits, and the waits for it.
+/// Formats the rollout problems of host `name`: halts, faults, what blocks the host, and which hosts it blocks.
 pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &str) -> String {
     let silent = SilentHosts::read(session, &overview.rollouts).await;
     let mut lines = Vec::new();
 
     for rollout in &overview.rollouts {
-        let own = rollout.hosts.iter().find(|host| host.name == name);
-        if let Some(halt) = own.and(rollout.halt.as_ref()) {
+        let participant = rollout.hosts.iter().find(|host| host.name == name);
+        if let Some(halt) = participant.and(rollout.halt.as_ref()) {
             lines.push(explain::summarize_halt(&rollout.group, halt));
             let details = explain::detail_halt(session, rollout, halt).await;
             lines.extend(details.iter().map(|line| format!("  {line}")));
@@ -61,7 +61,7 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
                 notes.push(waiters.describe(&silent));
             }
         }
-        if own.is_some_and(|own| own.lacks_rule) {
+        if participant.is_some_and(|host| host.lacks_rule) {
             notes.extend(explain::describe_old_agents(rollout));
         }
         lines.extend(
@@ -75,7 +75,7 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
     join_lines(&lines)
 }
 
-/// Lists the faults and the waits of a rollout, and the differences between its hosts.
+/// Lists notes on a rollout's faulty hosts, waiting hosts, differing hook files and outdated agents.
 pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<String> {
     let mut notes = Vec::from_iter(list_host_faults(rollout).iter().map(HostFault::describe));
     for waiters in list_waiting_hooks(rollout) {
@@ -87,7 +87,7 @@ pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<S
     notes
 }
 
-/// Describes the waiting reboots and the unhealthy instances, of all hosts or as far as they concern one.
+/// Describes the waiting reboots and the unhealthy service instances. With `host`, keeps only those that involve that host.
 fn list_fleet_notes(overview: &Overview, silent: &SilentHosts, host: Option<&str>) -> Vec<String> {
     let reboots = list_waiting_reboots(overview)
         .into_iter()

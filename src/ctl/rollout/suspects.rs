@@ -1,4 +1,4 @@
-//! The possible causes of a failure, and the changes in the history behind them.
+//! Describes the suspected causes of a failed rollout, with details from the change history.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::rollout::{ListedHalt, ListedRollout, Suspect};
 
-/// The time after which an explanation goes without the history.
+/// The timeout for history lookups. After it, the failure message omits the details of the change.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of a change's keys that are named.
+/// The maximum number of keys listed in the summary of a change.
 const KEYS_MAX: usize = 5;
 
-/// Returns a line that names the suspects, or none if there are none.
+/// Formats one line that lists the suspected causes of a failure. Returns `None` for an empty list.
 pub(crate) fn name_suspects(suspects: &[Suspect]) -> Option<String> {
     let title = match suspects.len() {
         0 => return None,
@@ -33,7 +33,7 @@ pub(crate) fn name_suspects(suspects: &[Suspect]) -> Option<String> {
     Some(to_safe_line(line.as_bytes()))
 }
 
-/// Names the suspects, and describes the latest change among them.
+/// Lists the suspected causes of a failure, followed by a summary of the latest suspected change.
 pub(super) async fn describe_suspects(session: &Session, suspects: &[Suspect]) -> Vec<String> {
     let mut lines = Vec::from_iter(name_suspects(suspects));
 
@@ -49,7 +49,7 @@ pub(super) async fn describe_suspects(session: &Session, suspects: &[Suspect]) -
     lines
 }
 
-/// Describes what may have led to a halt. Below cluster version 6, only the history can tell.
+/// Describes what may have caused a halt. Below cluster version 6, a halt lists no suspects, so this searches the history.
 pub(super) async fn describe_origin(
     session: &Session,
     rollout: &ListedRollout,
@@ -78,7 +78,7 @@ pub(super) async fn describe_origin(
     describe_change(&change)
 }
 
-/// Returns the last recorded change at or below some keys, up to an index. None if a request fails.
+/// Returns the last recorded change at or below `keys`, up to `index`. Returns `None` if there is none or a request fails.
 pub(super) async fn find_change(
     session: &Session,
     api: Api,

@@ -1,7 +1,7 @@
-//! The targets of a wait, and the progress of the hosts towards them.
+//! Tracks whether each host has reached the target of a wait: the keys as they were when the wait began.
 //!
 //! From cluster version 5 on, a wait sends a probe, and each host confirms it after reading its keys and its hook file again.
-//! Other hosts are judged by the digest of their keys.
+//! A host that is too old to confirm probes is checked by the digest of its keys instead.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -20,22 +20,23 @@ use crate::fleet::rollout::{
     Overview, Phase,
 };
 
-/// The keys when a wait began, and the confirmations since.
+/// The state of the keys when a wait began (the target), and the hosts' confirmations received since.
 pub(super) struct WaitTargets {
-    /// The keys that the caller has named. They replace those of a hook that it may read only in part.
+    /// The prefixes that the user has named. They are read instead of a hook's keys if the user may not read all of those.
     prefixes: Vec<String>,
-    /// The rollouts before the keys were read.
+    /// The rollouts at the start of the wait, before the target keys were read.
     first: Overview,
-    /// The index of the store, and the digest of the keys.
+    /// The store index and the digest that hosts must reach, for each set of watched keys.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last change of tracked keys, for hosts with neither a confirmation nor a visible digest.
+    /// The index of the last recorded change to each set of watched keys. Used for hosts that cannot confirm probes and
+    /// whose digest is hidden from the user.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
-    /// The selected hooks as the coordinator rates them; none below cluster version 6.
+    /// The status of the selected hooks according to the coordinator. Empty below cluster version 6.
     pub(super) hooks: Vec<HookResult>,
-    /// Whether the member may not have heard of all hooks yet.
+    /// Whether `hooks` may be incomplete, because the queried member has not yet received all host reports.
     pub(super) lacks_reports: bool,
-    /// The silent hooks that the wait goes without.
+    /// The hooks that are no longer waited for, because their hosts have stopped reporting.
     left_out: Vec<HookResult>,
 }
 
@@ -44,7 +45,8 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's record at its confirmation. It is kept, since a later change may already occupy the host at the next poll.
+/// A host's indexes when it confirmed the probe, and whether it has applied the keys since. This is kept across polls,
+/// because the host may already be applying a later change at the next poll.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -65,7 +67,7 @@ impl WaitTargets {
         }
     }
 
-    /// Reads the keys that have no target yet.
+    /// Reads and stores the current index and digest for each set of watched keys that has not been read yet.
     pub(super) async fn read(
         &mut self,
         client: &Arc<Client>,
@@ -83,7 +85,8 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Reads the last changes of the named keys, which must be tracked. Call it after [`WaitTargets::read`].
+    /// Looks up the last recorded change for hosts that have neither probe support nor a visible digest.
+    /// The history must track the named keys. Call it after [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -93,23 +96,29 @@ impl WaitTargets {
                     && let Some((index, _)) = self.states.get(&subjects)
                     && let Entry::Vacant(entry) = self.changes.entry(subjects)
                 {
-                    let keys = Vec::from_iter(entry.key().iter().map(|one| one.key.clone()));
+                    let keys =
+                        Vec::from_iter(entry.key().iter().map(|subject| subject.key.clone()));
                     let change = find_change(session, rollout.group.api, &keys, *index).await;
-                    // A partial record may be from before a time without tracking.
-                    entry.insert(change.filter(|one| !one.is_partial).map(|one| one.index));
+
+                    // Ignore a partial history entry, because untracked changes may have followed it.
+                    entry.insert(
+                        change
+                            .filter(|change| !change.is_partial)
+                            .map(|change| change.index),
+                    );
                 }
             }
         }
     }
 
-    /// Lists the rollouts that need a probe.
+    /// Lists the rollouts whose hosts have not yet been asked to confirm their files. Empty below cluster version 5.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
         let is_due = |group: &&Group| self.first.has_rule && !self.probes.contains_key(*group);
         groups.filter(is_due).cloned().collect()
     }
 
-    /// Takes the response to a query that has probed these rollouts.
+    /// Records the hosts' confirmations from a poll response. `probed` lists the rollouts that this poll has probed.
     pub(super) fn observe(&mut self, overview: &Overview, probed: &[Group]) {
         let mut known = std::mem::take(&mut self.probes);
         for rollout in &overview.rollouts {
@@ -117,7 +126,8 @@ impl WaitTargets {
                 number: rollout.probe,
                 hosts: BTreeMap::new(),
             });
-            // A restore loses the probe.
+
+            // Drop the old probe if the rollout's probe number has gone back, because a restore from backup has then lost it.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -128,20 +138,25 @@ impl WaitTargets {
                 .iter()
                 .filter(|host| host.confirmed >= probe.number)
             {
-                let seen = (probe.hosts.entry(host.name.clone())).or_insert(HostConfirmation {
-                    index: host.index,
-                    applied_index: host.applied_index,
-                    has_applied: false,
-                });
-                let has_advanced = host.applied_index > seen.applied_index
-                    && host.applied_index >= Some(seen.index);
-                seen.has_applied |= !host.is_held() && (is_settled(host) || has_advanced);
+                let confirmation =
+                    probe
+                        .hosts
+                        .entry(host.name.clone())
+                        .or_insert(HostConfirmation {
+                            index: host.index,
+                            applied_index: host.applied_index,
+                            has_applied: false,
+                        });
+                let has_advanced = host.applied_index > confirmation.applied_index
+                    && host.applied_index >= Some(confirmation.index);
+                confirmation.has_applied |= !host.is_held() && (is_settled(host) || has_advanced);
             }
             self.probes.insert(rollout.group.clone(), probe);
         }
     }
 
-    /// Takes the coordinator's rating of the hooks. Call it after [`WaitTargets::observe`].
+    /// Stores the hook statuses from the coordinator, and decides which silent hosts to skip.
+    /// Call it after [`WaitTargets::observe`].
     pub(super) fn observe_hooks(&mut self, overview: &Overview, progress: ChangeProgress) {
         self.hooks = progress.hooks;
         self.lacks_reports = progress.lacks_reports;
@@ -156,7 +171,7 @@ impl WaitTargets {
             .iter()
             .any(|hook| hook.stage == HookStage::Applied);
 
-        // Go without silent hosts only once another host has shown that the keys work.
+        // Skip silent hosts only once another host has shown that the keys work.
         self.left_out.clear();
         if (has_passed_in_rollout || has_passed_elsewhere) && !self.lacks_reports {
             let silent = self
@@ -167,7 +182,7 @@ impl WaitTargets {
         }
     }
 
-    /// Returns whether the wait goes without a host because it is silent. A halt counts although its host is silent.
+    /// Returns whether a host is skipped because it has stopped reporting. The host that halted the rollout is never skipped.
     pub(super) fn is_left_out(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         let has_halted = rollout
             .halt
@@ -180,7 +195,7 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the hooks outside the rollouts that keep the wait from succeeding.
+    /// Lists the hooks outside any rollout that are pending, have failed, or are silent but still waited for.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
@@ -190,12 +205,12 @@ impl WaitTargets {
         hooks
     }
 
-    /// Returns whether the wait needs a host, which has not applied the target or is not healthy with it.
+    /// Returns whether a host must still be waited for: it is not skipped, and has not applied the keys or is unhealthy.
     pub(super) fn is_pending(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         !self.has_passed(rollout, host) && !host.is_drained && !self.is_left_out(rollout, host)
     }
 
-    /// Returns whether a host has said that it cannot try the target, for example because its edited `verify` fails.
+    /// Returns whether a host reports that it cannot start applying the keys, for example because its `verify` fails.
     pub(super) fn is_unable(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         let cannot_begin = host.phase == Phase::Waiting && host.reason.is_some();
         self.first.has_coordinator && cannot_begin && !self.is_unconfirmed(rollout, host)
@@ -207,7 +222,7 @@ impl WaitTargets {
             && !has_halted_by_loss(rollout, host)
     }
 
-    /// Returns whether a pending host has tried the target, and the rollout continues without it.
+    /// Returns whether a pending host has tried the awaited keys without success, and the rollout continues without it.
     pub(super) fn is_left_behind(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         if rollout.halt.is_some() || self.is_unconfirmed(rollout, host) {
             return false;
@@ -221,7 +236,7 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // A host that is set aside keeps that state while it is queued for another attempt.
+        // Check the queue too, because a host stays marked as set aside while it is queued for another attempt.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -234,63 +249,73 @@ impl WaitTargets {
 
     fn has_applied(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         if self.can_confirm(host) {
-            (self.find_confirmation(rollout, host)).is_some_and(|seen| seen.has_applied)
+            return self
+                .find_confirmation(rollout, host)
+                .is_some_and(|confirmation| confirmation.has_applied);
+        }
+        let Some((index, state)) = self.find_state(rollout, host) else {
+            return false;
+        };
+
+        // Accept a matching digest at any index: a host only sees changes to its own keys, so its index can lag the store's.
+        let target_index = self.find_changed(rollout, host).unwrap_or(*index);
+        let has_reached_index = host.applied_index >= Some(target_index);
+        if host.state.is_empty() {
+            has_reached_index && is_settled(host)
+        } else if host.state == *state {
+            is_settled(host)
         } else {
-            // A host hears only of changes of its own keys, so its index can stay below that of the store.
-            self.find_state(rollout, host)
-                .is_some_and(|(index, state)| {
-                    let is_past = host.applied_index
-                        >= Some(self.find_changed(rollout, host).unwrap_or(*index));
-                    if host.state.is_empty() {
-                        is_past && is_settled(host)
-                    } else if host.state == *state {
-                        is_settled(host)
-                    } else {
-                        is_past
-                    }
-                })
+            has_reached_index
         }
     }
 
-    /// Returns whether a host's confirmation is due.
+    /// Returns whether a host is expected to confirm the probe, but has not done so yet.
     pub(super) fn is_unconfirmed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.can_confirm(host)
             && !host.is_drained
             && self.find_confirmation(rollout, host).is_none()
     }
 
-    /// Returns whether a halt keeps hosts from the target, and its host is not about to try again.
+    /// Returns whether a halt blocks hosts from applying the awaited keys, and the failed host is not about to retry.
     pub(super) fn is_halted(&self, rollout: &ListedRollout) -> bool {
         let Some(halt) = &rollout.halt else {
             return false;
         };
+
         let is_retrying = |host: &ListedHost| {
             let is_queued = !matches!(host.waits_for, None | Some(Obstacle::Halted { .. }));
             host.name == halt.host
                 && !host.is_drained
                 && (host.phase == Phase::Changing || is_queued)
         };
-        let is_covered = |host: &ListedHost| {
+
+        let is_blocked = |host: &ListedHost| {
             let is_stopped = matches!(host.waits_for, Some(Obstacle::Halted { .. }))
-                || host.name == halt.host && host.phase.is_failure()
+                || (host.name == halt.host && host.phase.is_failure())
                 || has_halted_by_loss(rollout, host);
-            is_stopped && self.find_confirmation(rollout, host).is_some()
-                || !halt.is_of_file
-                    && (self.find_state(rollout, host)).is_some_and(|(index, state)| {
-                        halt.state == *state
-                            || halt.index >= self.find_changed(rollout, host).unwrap_or(*index)
-                    })
+            if is_stopped && self.find_confirmation(rollout, host).is_some() {
+                return true;
+            }
+            if halt.is_of_file {
+                return false;
+            }
+
+            self.find_state(rollout, host)
+                .is_some_and(|(index, state)| {
+                    halt.state == *state
+                        || halt.index >= self.find_changed(rollout, host).unwrap_or(*index)
+                })
         };
 
         let hosts = || rollout.hosts.iter();
         let are_all_drained = hosts().all(|host| host.is_drained);
         !hosts().any(is_retrying)
             && hosts()
-                .any(|host| (are_all_drained || self.is_pending(rollout, host)) && is_covered(host))
+                .any(|host| (are_all_drained || self.is_pending(rollout, host)) && is_blocked(host))
     }
 
-    /// Returns why a rollout without pending hosts has not applied the target after all: a later state has replaced it
-    /// after a failure, or has undone it.
+    /// Checks whether a rollout only looks complete, because the awaited keys were reverted, or replaced after a failure.
+    /// Returns the explanation if so.
     pub(super) async fn find_reversal(
         &self,
         client: &Arc<Client>,
@@ -304,28 +329,41 @@ impl WaitTargets {
         let Some((host, cause)) = suspicion else {
             return Ok(None);
         };
-        // A host's digest also differs if it follows other keys than the caller has read.
-        let (_, now) = read_keys(client, &self.list_subjects(rollout, host)).await?;
-        let has_changed = (self.find_state(rollout, host)).is_some_and(|(_, state)| *state != now);
+
+        // Read the keys again to confirm, because a host's digest also differs if it watches other keys than were read here.
+        let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
+        let has_changed = self
+            .find_state(rollout, host)
+            .is_some_and(|(_, state)| *state != current_digest);
         Ok(has_changed.then(|| format!("{}: {cause}", describe(&rollout.group))))
     }
 
     fn suspect_reversal(&self, rollout: &ListedRollout, host: &ListedHost) -> Option<String> {
-        let first = (self.first.rollouts.iter()).find(|one| one.group == rollout.group)?;
+        let first = self
+            .first
+            .rollouts
+            .iter()
+            .find(|initial| initial.group == rollout.group)?;
         let target = self.find_state(rollout, host);
         let (index, state) = target.filter(|(_, state)| host.state != *state)?;
-        let halt = (rollout.ended_halt.as_ref()).filter(|_| rollout.ended_halt != first.ended_halt);
-        if let Some(halt) = halt.filter(|halt| halt.state == *state || halt.index >= *index) {
-            let (host, reason) = (to_line(&halt.host), to_line(&halt.reason));
+
+        if let Some(halt) = &rollout.ended_halt
+            && rollout.ended_halt != first.ended_halt
+            && (halt.state == *state || halt.index >= *index)
+        {
+            let host = to_line(&halt.host);
+            let reason = to_line(&halt.reason);
             return Some(format!(
                 "failed on {host}: {reason}; the keys have changed since"
             ));
         }
+
         if host.state.is_empty() {
             return Some("the keys have changed during the wait".to_owned());
         }
-        let is_back = |old: &ListedHost| old.index < *index && old.state == host.state;
-        (first.hosts.iter().any(is_back)).then(|| "the keys were changed back".to_owned())
+        let had_same_state = |old: &ListedHost| old.index < *index && old.state == host.state;
+        let is_reverted = first.hosts.iter().any(had_same_state);
+        is_reverted.then(|| "the keys were changed back".to_owned())
     }
 
     fn can_confirm(&self, host: &ListedHost) -> bool {
@@ -346,15 +384,21 @@ impl WaitTargets {
 
     fn find_changed(&self, rollout: &ListedRollout, host: &ListedHost) -> Option<u64> {
         let index = self.changes.get(&self.list_subjects(rollout, host))?;
-        index.filter(|_| host.lacks_rule)
+        if host.lacks_rule { *index } else { None }
     }
 
-    /// Lists the keys of a host's hook. If the cluster withholds their digest, lists the part that the caller has named.
+    /// Lists the keys that a host's hook watches. If the cluster hides their digest from the user, narrows the list to
+    /// the prefixes that the user has named.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
-        let others = (rollout.keys.iter()).filter(|key| **key != group.key && !host.lacks_rule);
+        let others = rollout
+            .keys
+            .iter()
+            .filter(|key| **key != group.key && !host.lacks_rule);
         let mut keys = Vec::from_iter([&group.key].into_iter().chain(others));
-        if rollout.hosts.iter().any(|one| one.state.is_empty()) {
+
+        let is_digest_hidden = rollout.hosts.iter().any(|host| host.state.is_empty());
+        if is_digest_hidden {
             let mut parts = Vec::new();
             for key in keys {
                 for prefix in &self.prefixes {
@@ -367,6 +411,7 @@ impl WaitTargets {
             }
             keys = parts;
         }
+
         let to_subject = |key: &String| Subject {
             api: group.api,
             key: key.clone(),
@@ -376,12 +421,13 @@ impl WaitTargets {
     }
 }
 
-/// Returns whether a host has the files of its last step. With a turn, `Applied` is from a backup.
+/// Returns whether a host has applied its files and is idle. A host that is `Applied` but holds a turn does not count,
+/// because that record was restored from a backup.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }
 
-/// Returns whether a host has halted the rollout by losing a service. The halt stays even if the service has come back.
+/// Returns whether the rollout halted because a service on this host went down. The halt stays even if the service recovers.
 pub(super) fn has_halted_by_loss(rollout: &ListedRollout, host: &ListedHost) -> bool {
     rollout.halt.as_ref().is_some_and(|halt| {
         halt.host == host.name
@@ -396,7 +442,7 @@ fn is_within(key: &str, prefix: &str) -> bool {
 }
 
 async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
-    // A host that follows none of the named keys is past the target at any index.
+    // Use index 0 for a host that watches none of the named keys, so that any index it has applied is enough.
     if subjects.is_empty() {
         return Ok((0, String::new()));
     }

@@ -1,4 +1,6 @@
-//! The wait for the keys as they are: that of `rollout wait`, and of an `apply` or `undo` that has no outcome to follow.
+//! Waits until the hosts have applied the current keys.
+//!
+//! Used by `rollout wait`, and by `apply` and `undo` when the cluster tracks no outcome for their change.
 
 use std::time::Duration;
 
@@ -22,22 +24,24 @@ use crate::host::stderr;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The time that hosts get for their confirmations, however short the timeout is.
+/// The minimum time that hosts get to confirm their files, even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The longest wait for the confirmation of a failed host. Its hook file may be corrected, or it may be down.
+/// The maximum time to wait for a failed host to confirm its files before its halt is reported. Waiting helps if its hook
+/// file has been corrected, but the host may also be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// The time that a host which is set aside gets for beginning another attempt. The listing does not show that it may.
+/// The time that a set-aside host gets to start another attempt. It is needed because the rollout listing does not show
+/// whether a retry is coming.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// The same for a hook that cannot try the keys. It may be restarting, or reconnecting to the cluster.
+/// The time that a hook which cannot start applying the keys gets to recover. It may be restarting or reconnecting.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 /// The rollouts that a command waits for.
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,
-    /// Whether the cluster takes queries, as from version 5 on.
+    /// Whether the cluster supports rollout queries and probes, which need cluster version 5.
     pub(super) has_rule: bool,
 }
 
@@ -45,7 +49,7 @@ pub(crate) struct AwaitedRollouts {
 ///
 /// # Errors
 ///
-/// There is none, or the cluster does not list them.
+/// Fails if no rollout matches, or if the cluster does not return the list.
 pub(crate) async fn find_overlapping(
     session: &Session,
     api: Api,
@@ -58,6 +62,7 @@ pub(crate) async fn find_overlapping(
         selection,
         has_rule,
     };
+
     awaited
         .selection
         .filter(awaited.fetch(session, &[]).await?)?;
@@ -73,6 +78,7 @@ pub(super) async fn run(
 ) -> Result<(), Exit> {
     check_keyspace(session, &selection, &overview).await?;
     warn_of_unfollowed(session, &selection, &overview).await;
+
     let has_rule = overview.has_rule;
     let awaited = AwaitedRollouts {
         selection,
@@ -84,7 +90,8 @@ pub(super) async fn run(
         .print(session.output)
 }
 
-/// Fails if no selected hook finds the named key, while the other keyspace has it. The hosts would apply their defaults.
+/// Fails if the named key is missing from every selected hook's keyspace but exists in the other keyspace (v2 or v3).
+/// Without this check, the wait would succeed although the hosts have only applied their defaults.
 async fn check_keyspace(
     session: &Session,
     selection: &RolloutSelection,
@@ -105,30 +112,38 @@ async fn check_keyspace(
             None => return Ok(()),
         }
     }
+
     Err(Exit::incomplete(format!(
         "the rollout has no keys\n{}",
         lines.join("\n")
     )))
 }
 
-/// Warns if a keyspace without a rollout has the key too: the operator may have written the change there.
+/// Warns if the key also exists in a keyspace that no rollout watches, because the operator may have changed it there.
 async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, overview: &Overview) {
+    let is_selected_by_key_only = matches!(
+        selection,
+        RolloutSelection::Named {
+            api: None,
+            hook: None,
+            ..
+        }
+    );
+    if !is_selected_by_key_only {
+        return;
+    }
+
     for (api, key) in selection.list_prefixes() {
         let subject = Subject {
             api,
             key,
             recursive: true,
         };
-        if matches!(
-            selection,
-            RolloutSelection::Named {
-                api: None,
-                hook: None,
-                ..
-            }
-        ) && overview.rollouts.iter().all(|one| one.group.api != api)
-            && matches!(has_keys(&session.client, &subject).await, Ok(Some(true)))
-        {
+        let is_unwatched = overview
+            .rollouts
+            .iter()
+            .all(|rollout| rollout.group.api != api);
+        if is_unwatched && matches!(has_keys(&session.client, &subject).await, Ok(Some(true))) {
             stderr::line(format_args!(
                 "etcdctl: warning: the {} keyspace also has keys at {:?}, which no rollout follows",
                 api.name(),
@@ -139,12 +154,12 @@ async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, ove
 }
 
 impl AwaitedRollouts {
-    /// Waits until all hosts have applied the keys and their hook files as they are now, a halt or a later change prevents
-    /// that, or the time is over; see [`WaitDeadline`]. The caller prints [`WaitReport::format_hosts`].
+    /// Waits until all hosts have applied the current keys and hook files. Also stops if a halt or a later change prevents
+    /// that, or if the [`WaitDeadline`] passes. The caller must print [`WaitReport::format_hosts`].
     ///
     /// # Errors
     ///
-    /// The rollouts or their keys cannot be read at the start, or the rollouts are gone.
+    /// Fails if the rollouts or their keys cannot be read at the start, or if the rollouts disappear.
     pub(crate) async fn wait(
         &self,
         session: &Session,
@@ -166,6 +181,7 @@ impl AwaitedRollouts {
         let prefixes = self.selection.list_prefixes().into_iter();
         let mut prefixes = Vec::from_iter(prefixes.map(|(_, prefix)| prefix));
         prefixes.dedup();
+
         let mut targets = WaitTargets::new(prefixes, overview.clone());
         targets.read(&session.client, &overview).await?;
         if matches!(self.selection, RolloutSelection::Overlapping { .. }) {
@@ -195,7 +211,8 @@ impl AwaitedRollouts {
         Ok(report)
     }
 
-    /// Updates `overview` until the wait has an outcome. Also returns a remark if the last request has failed.
+    /// Polls the cluster and updates `overview` until the wait has an outcome. After a timeout, may also return a remark
+    /// on the cause, such as a failed request.
     async fn poll(
         &self,
         session: &Session,
@@ -222,10 +239,9 @@ impl AwaitedRollouts {
                     *overview = self.selection.filter(latest)?;
                     targets.observe(overview, &probed);
                     targets.observe_hooks(overview, hooks);
-                    if overview.rollouts.is_empty()
-                        && targets.hooks.is_empty()
-                        && !targets.lacks_reports
-                    {
+
+                    let has_no_hooks = overview.rollouts.is_empty() && targets.hooks.is_empty();
+                    if has_no_hooks && !targets.lacks_reports {
                         return Err(Exit::refused("no state hook watches the keys any more"));
                     }
 
@@ -238,7 +254,7 @@ impl AwaitedRollouts {
                         !is_overdue && last_undecided.elapsed() < choose_grace(targets, overview);
                     let may_miss_hook =
                         targets.lacks_reports && self.selection.has_all_hooks(overview);
-                    match judge(targets, overview, start.elapsed(), is_overdue) {
+                    match decide_outcome(targets, overview, start.elapsed(), is_overdue) {
                         Some(WaitOutcome::FaultyHosts | WaitOutcome::FailedHooks) if may_retry => {}
                         Some(WaitOutcome::Applied) if may_miss_hook && is_overdue => {
                             let remark = "the member has not yet heard from all hosts".to_owned();
@@ -265,7 +281,7 @@ impl AwaitedRollouts {
         }
     }
 
-    /// Fetches the coordinator's rating of the selected hooks. It is empty below cluster version 6.
+    /// Fetches the status of the selected hooks from the coordinator. The result is empty below cluster version 6.
     async fn fetch_hooks(
         &self,
         session: &Session,
@@ -304,7 +320,7 @@ impl AwaitedRollouts {
         Ok(selected)
     }
 
-    /// Fetches the rollouts, and asks the hosts of the probed ones to confirm their files.
+    /// Fetches the rollouts, and asks the hosts of the rollouts in `probed` to confirm their files.
     pub(super) async fn fetch(
         &self,
         session: &Session,
@@ -313,6 +329,7 @@ impl AwaitedRollouts {
         if !self.has_rule {
             return session.client.fetch_rollouts().await;
         }
+
         let query = RolloutQuery {
             prefixes: self.selection.list_prefixes(),
             probe: probed.to_vec(),
@@ -321,20 +338,20 @@ impl AwaitedRollouts {
     }
 }
 
-/// Returns the pause before the next poll. A poll costs in proportion to the hosts, so a long queue is polled less often.
+/// Returns the delay before the next poll. It grows with the number of waiting hosts, because each host adds to a poll's cost.
 pub(super) fn choose_pause(
     overview: &Overview,
     elapsed: Duration,
     remaining: Duration,
 ) -> Duration {
-    let hosts = overview.rollouts.iter().flat_map(|one| &one.hosts);
+    let hosts = overview.rollouts.iter().flat_map(|rollout| &rollout.hosts);
     let waiting = hosts.filter(|host| host.phase == Phase::Waiting);
     let pause: Duration = waiting.take(40).map(|_| POLL_INTERVAL / 5).sum();
     let longest = elapsed.min(remaining);
     pause.min(longest).max(POLL_INTERVAL)
 }
 
-/// Returns the time for which the faults of hosts must last before they end a wait.
+/// Returns how long host faults must persist before the wait reports them as a failure.
 fn choose_grace(targets: &WaitTargets, overview: &Overview) -> Duration {
     let has_unable_host = overview.rollouts.iter().any(|rollout| {
         rollout
@@ -354,32 +371,36 @@ fn choose_grace(targets: &WaitTargets, overview: &Overview) -> Duration {
     }
 }
 
-/// Returns the outcome of a wait, once it has one.
-fn judge(
+/// Decides the outcome of the wait from the latest poll. Returns `None` if the wait must continue.
+fn decide_outcome(
     targets: &WaitTargets,
     overview: &Overview,
     elapsed: Duration,
     is_overdue: bool,
 ) -> Option<WaitOutcome> {
     let rollouts = || overview.rollouts.iter();
-    let hosts = || rollouts().flat_map(|one| one.hosts.iter().map(move |host| (one, host)));
-    let is_early =
-        elapsed < CONFIRMATION_MIN && hosts().any(|(one, host)| targets.is_unconfirmed(one, host));
+    let hosts =
+        || rollouts().flat_map(|rollout| rollout.hosts.iter().map(move |host| (rollout, host)));
+    let is_early = elapsed < CONFIRMATION_MIN
+        && hosts().any(|(rollout, host)| targets.is_unconfirmed(rollout, host));
     let is_over = is_overdue && !is_early;
 
     let halts = rollouts()
-        .filter(|one| targets.is_halted(one))
-        .filter_map(|one| {
-            let halt = one.halt.as_ref()?;
-            let failed = one
+        .filter(|rollout| targets.is_halted(rollout))
+        .filter_map(|rollout| {
+            let halt = rollout.halt.as_ref()?;
+            let failed = rollout
                 .hosts
                 .iter()
                 .find(|host| host.name == halt.host && !host.is_drained);
             let is_awaited = failed.is_some_and(|host| {
                 host.phase == Phase::RollingBack
-                    || elapsed < CONFIRMATION_MAX && targets.is_unconfirmed(one, host)
+                    || (elapsed < CONFIRMATION_MAX && targets.is_unconfirmed(rollout, host))
             });
-            (is_over || !is_awaited).then_some(halt.is_proven)
+            if is_awaited && !is_over {
+                return None;
+            }
+            Some(halt.is_proven)
         });
     if let Some(is_proven) = halts.max() {
         return Some(WaitOutcome::Halted { is_proven });

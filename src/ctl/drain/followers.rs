@@ -1,4 +1,4 @@
-//! The followers, such as balancers, that have yet to apply the withdrawals of a drained host.
+//! Finds the followers (hooks that watch service keys, such as load balancers) that may still send traffic to a drained host.
 
 use crate::agent::announce::{describe_follower, select_awaited};
 use crate::client::Client;
@@ -7,18 +7,19 @@ use crate::fleet::report::view::{Host, Presence, View};
 use crate::fleet::report::{ANNOUNCED, DRAINED, Item, PendingFollower};
 use crate::fleet::rollout::{is_same_service, to_service_keys};
 
-/// A withdrawal that is not complete, although its key is gone.
+/// A service whose key has been removed, but whose followers (such as load balancers) have not all applied the removal.
 pub(super) struct UnconfirmedWithdrawal {
     pub(super) label: String,
-    /// None while no particular follower is known to be behind.
+    /// The follower that has not applied the removal, or `None` if no particular follower is known to lag.
     pub(super) follower: Option<PendingFollower>,
-    /// Whether the instance is healthy, and another one could take its traffic. A balancer may well refuse to drop its last
-    /// backend.
+    /// Whether the drain fails unless the followers confirm. True only if this instance is healthy and another instance
+    /// can take its traffic, because a load balancer may refuse to drop its last backend.
     pub(super) is_required: bool,
 }
 
 impl UnconfirmedWithdrawal {
-    /// Checks a service whose key is gone at `index`. There is no index if another host announces the same key.
+    /// Checks whether the followers have applied the removal of a service's key, and returns `None` if there is nothing to
+    /// wait for. `index` is a store index at which the key was absent, or `None` if another host announces the same key.
     pub(super) async fn find(
         client: &Client,
         view: &View,
@@ -32,7 +33,7 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // Ask in place of an announcer that is of an earlier release, or does not report.
+            // Ask the cluster directly, because the announcer is too old to track its followers, or its report is stale.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client

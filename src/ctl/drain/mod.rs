@@ -1,4 +1,4 @@
-//! `etcdctl host drain` and `host resume`.
+//! `etcdctl host drain` and `host resume`, which take a host out of service and bring it back.
 
 mod followers;
 mod remaining;
@@ -20,20 +20,20 @@ use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Cause, ListedBlocker, Verdict};
 use crate::host::stderr::{self, escape_controls};
 
-/// The time for a host to withdraw its keys, or for them to expire with the default TTL.
+/// The maximum time to wait for a drained host to remove its keys. It is long enough for keys with the default TTL to expire.
 const PATIENCE: Duration = Duration::from_secs(35);
 
-/// The time between two requests for a drain that must wait.
+/// The delay before repeating a drain request that the cluster has not granted yet.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Creates the observer of this host's drains.
+/// Creates a watcher that reports when the local host is drained or resumed.
 pub(super) fn watch_drains(session: &Session) -> DrainWatch {
     DrainWatch::new(&session.client, session.has_several_endpoints(), |daemon| {
         session.anonymous_client_of(daemon)
     })
 }
 
-/// Returns the two subcommands of `host`.
+/// Returns the clap definitions of `host drain` and `host resume`.
 pub(super) fn commands() -> [Command; 2] {
     let name = || auth::name("NAME", "Name of the host.");
     [
@@ -60,7 +60,7 @@ pub(super) fn commands() -> [Command; 2] {
     ]
 }
 
-/// Runs the subcommand `verb`.
+/// Runs `host drain` or `host resume`, depending on `verb`.
 pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
     let name = auth::read_name(matches);
     session::run(global, async |session| {
@@ -83,7 +83,7 @@ pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> R
     })
 }
 
-/// One run of `host drain`.
+/// The session and arguments of one `host drain` command.
 struct OperatorDrain<'a> {
     session: &'a Session,
     name: &'a str,
@@ -92,7 +92,7 @@ struct OperatorDrain<'a> {
 }
 
 impl OperatorDrain<'_> {
-    /// Drains the host, waits for its withdrawals, and returns the message for the operator.
+    /// Drains the host, waits until its service keys are withdrawn, and returns the message for the operator.
     async fn run(&self, patience: Duration) -> Result<String, Exit> {
         let name = self.name;
         let view = self.session.client.read_fleet().await?;
@@ -110,8 +110,9 @@ impl OperatorDrain<'_> {
 
         let harm = self.request().await?;
         let done = self.add_warnings(done, harm);
+
         let watch = WithdrawalWatch::new(&self.session.client, name);
-        let left = watch
+        let remainder = watch
             .wait(patience, self.is_forced, |cause| self.show_wait(cause))
             .await
             .map_err(|exit| {
@@ -121,11 +122,11 @@ impl OperatorDrain<'_> {
                 ))
             })?;
 
-        let message = describe_remainder(done, &left)?;
-        Ok(self.add_warnings(message, self.check_followers(&left)?))
+        let message = describe_remainder(done, &remainder)?;
+        Ok(self.add_warnings(message, self.check_followers(&remainder)?))
     }
 
-    /// Prints the cause of a wait, unless standard error must hold only JSON.
+    /// Prints why the drain is waiting. Prints nothing with JSON output, where stderr must contain only JSON.
     fn show_wait(&self, cause: &str) {
         if self.session.output != Output::Json {
             stderr::line(escape_controls(&format!("waiting: {cause}")));
@@ -148,7 +149,8 @@ impl OperatorDrain<'_> {
         message
     }
 
-    /// Asks for the drain until the cluster accepts it, and returns the harm that it does. Fails if the wait would need a repair.
+    /// Requests the drain until the cluster grants it, and returns a warning if the drain harms a service.
+    /// Fails if the drain is blocked by a problem that waiting cannot resolve.
     async fn request(&self) -> Result<Option<String>, Exit> {
         let &Self {
             session,
@@ -177,7 +179,7 @@ impl OperatorDrain<'_> {
                     }
                     cause
                 }
-                // Keep waiting, because the awaited reboot may be that of a member.
+                // Tolerate an outage once the drain is waiting, because it may be waiting for a cluster member to reboot.
                 Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
                     String::from("the cluster is not available")
                 }
@@ -192,11 +194,12 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Fails if a follower has missed a withdrawal that it must apply, and returns warnings about the other withdrawals.
-    fn check_followers(&self, left: &DrainRemainder) -> Result<Vec<String>, Exit> {
+    /// Returns a warning for each withdrawn service that a follower may still send traffic to. Fails instead if that
+    /// withdrawal must be confirmed and `--force` is not set.
+    fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
-        for withdrawal in &left.unconfirmed {
+        for withdrawal in &remainder.unconfirmed {
             let fault = withdrawal.describe();
             if withdrawal.is_required && !self.is_forced {
                 let resume = format_host_command("resume", name);
@@ -217,17 +220,19 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Returns the message `done` with the keys and locks that remain. Fails if a running host is still announced.
-fn describe_remainder(done: String, left: &DrainRemainder) -> Result<String, Exit> {
-    if left.keys.is_empty() && left.others.is_empty() {
+/// Appends the remaining keys and locks to the message `done`. Fails if a host that is reporting still announces a service.
+fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
+    if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);
     }
-    let message = left.keys.iter().chain(&left.others).fold(
+
+    let message = remainder.keys.iter().chain(&remainder.others).fold(
         done + ", but these are not withdrawn:",
         |text, (key, why)| format!("{text}\n  {}: {why}", key.escape_debug()),
     );
-    // Scripts drain hosts that are switched off, whose keys only expire.
-    if left.keys.is_empty() || !left.is_reporting {
+
+    // Succeed if the host is not reporting, because scripts also drain powered-off hosts, whose keys can only expire.
+    if remainder.keys.is_empty() || !remainder.is_reporting {
         Ok(message)
     } else {
         Err(Exit::refused(message))
@@ -236,21 +241,24 @@ fn describe_remainder(done: String, left: &DrainRemainder) -> Result<String, Exi
 
 async fn resume(session: &Session, name: &str) -> Result<String, Exit> {
     let drains = session.client.fetch_rollouts().await?.drains;
-    let has = |cause| {
+    let has_drain = |cause| {
         drains
             .iter()
             .any(|drain| drain.host == name && drain.cause == cause)
     };
-    let (is_drained, is_rebooting) = (has(Cause::Operator), has(Cause::Reboot));
+    let is_drained = has_drain(Cause::Operator);
+    let is_rebooting = has_drain(Cause::Reboot);
     if !is_drained && !is_rebooting && find_state(session, name).await?.is_none() {
         return Err(Exit::refused(format!(
             "no host {name:?} is known; see etcdctl host list"
         )));
     }
+
     session
         .client
         .set_drain(Some(name), Cause::Operator, None)
         .await?;
+
     Ok(if is_rebooting {
         format!("Host {name} resumes after its reboot; see etcdctl reboot --status")
     } else if is_drained {

@@ -1,7 +1,7 @@
-//! The keys and locks that a drained host has not withdrawn.
+//! Finds the keys and locks that a drained host has not withdrawn.
 //!
-//! Processes of 0.1.0, and those that do not reach the socket of their etcd, are in no report. So the directories of
-//! services and locks are searched too.
+//! Host reports omit processes of release 0.1.0, and processes that cannot reach the local etcd socket. To find their keys,
+//! this module also searches the service and lock directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,40 +21,40 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The longest wait for locks and unreported keys, whose processes may ignore drains.
+/// The maximum time to wait for locks and unreported keys to go away. It is short, because their processes may ignore drains.
 const SHORT_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The directories that are searched to any depth.
-const CUSTOMARY: [&str; 2] = ["/services", "/locks"];
+/// The conventional directories for services and locks, which are searched recursively.
+const STANDARD_DIRECTORIES: [&str; 2] = ["/services", "/locks"];
 
 const STILL_SET: &str = "still set; it expires unless a process renews it";
 
-/// The keys and the locks that remain, each with a description.
+/// The keys and locks that a drained host still holds, each with an explanation for the operator.
 #[derive(Default)]
 pub(super) struct DrainRemainder {
-    /// The keys of the announcers in the host's report.
+    /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The locks, and the keys that only have the host's name or address.
+    /// The host's locks, and unreported keys that are attributed to the host only by its name or address.
     pub(super) others: BTreeMap<String, String>,
-    /// Whether the host reports, and so could have complied.
+    /// Whether the host is sending reports, and so could have obeyed the drain.
     pub(super) is_reporting: bool,
     pub(super) unconfirmed: Vec<UnconfirmedWithdrawal>,
 }
 
-/// The key of a service in the store.
+/// The state of a service's key in the store.
 enum KeyState {
-    /// It is still announced, as after a crash or while its host is cut off.
+    /// The key still exists with a TTL or lease, for example after a crash or while its host is unreachable.
     Announced,
-    /// It is not announced at this index or revision.
+    /// The key is no longer announced as of `index`, which is a v2 index or a v3 revision.
     Gone { index: u64 },
 }
 
-/// An observer of one host's keys and locks.
+/// A poller that waits for a drained host to give up its keys and locks.
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The keys and directories that may have unreported keys of the host; none before the first search.
-    suspects: Option<BTreeSet<String>>,
+    /// The paths to search for unreported keys of the host in the next poll. `None` before the first poll.
+    search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's announcers.
     stop_delay: Duration,
 }
@@ -64,13 +64,13 @@ impl<'a> WithdrawalWatch<'a> {
         Self {
             client,
             name,
-            suspects: None,
+            search_paths: None,
             stop_delay: Duration::ZERO,
         }
     }
 
-    /// Waits until the keys have been gone for their stop delay, and the working followers have applied that. After
-    /// `patience`, it gives up on the keys and, if the drain `is_forced`, on the followers.
+    /// Waits until the host's service keys have been gone for their stop delay, and all healthy followers have applied the
+    /// removal. After `patience`, stops waiting for the keys and, if `is_forced`, for the followers too.
     pub(super) async fn wait(
         mut self,
         patience: Duration,
@@ -82,10 +82,10 @@ impl<'a> WithdrawalWatch<'a> {
         let mut shown = BTreeSet::new();
 
         loop {
-            let left = self.read_remainder().await?;
+            let remainder = self.read_remainder().await?;
             let is_late = start.elapsed() >= patience;
 
-            let awaited = left
+            let awaited = remainder
                 .unconfirmed
                 .iter()
                 .find(|withdrawal| !withdrawal.is_stuck());
@@ -96,11 +96,11 @@ impl<'a> WithdrawalWatch<'a> {
                 show_wait(&withdrawal.describe());
             }
 
-            let has_ended = if left.keys.is_empty() {
+            let has_ended = if remainder.keys.is_empty() {
                 let has_delay_passed =
                     gone_since.get_or_insert_with(Instant::now).elapsed() >= self.stop_delay;
                 let awaits_others =
-                    !left.others.is_empty() && start.elapsed() < patience.min(SHORT_PATIENCE);
+                    !remainder.others.is_empty() && start.elapsed() < patience.min(SHORT_PATIENCE);
                 let awaits_followers = awaited.is_some() && !(is_forced && is_late);
                 has_delay_passed && !awaits_others && !awaits_followers
             } else {
@@ -108,7 +108,7 @@ impl<'a> WithdrawalWatch<'a> {
                 is_late
             };
             if has_ended {
-                return Ok(left);
+                return Ok(remainder);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -119,16 +119,18 @@ impl<'a> WithdrawalWatch<'a> {
         let Some(host) = view.host(self.name) else {
             return Ok(DrainRemainder::default());
         };
-        let mut left = DrainRemainder {
+        let mut remainder = DrainRemainder {
             is_reporting: host.state == Presence::Reporting,
             ..DrainRemainder::default()
         };
 
-        let places = self.suspects.get_or_insert_with(|| list_directories(&view));
-        for node in read_expiring(self.client, std::mem::take(places)).await? {
-            if let Some((key, description)) = attribute(&node, host, &view) {
-                left.others.insert(key.to_owned(), description);
-                places.insert(node.key);
+        let paths = self
+            .search_paths
+            .get_or_insert_with(|| list_directories(&view));
+        for node in read_expiring(self.client, std::mem::take(paths)).await? {
+            if let Some((key, description)) = attribute_to_host(&node, host, &view) {
+                remainder.others.insert(key.to_owned(), description);
+                paths.insert(node.key);
             }
         }
 
@@ -140,35 +142,37 @@ impl<'a> WithdrawalWatch<'a> {
             }
 
             if service.state == ANNOUNCED {
-                left.keys.insert(
+                remainder.keys.insert(
                     service.label(),
                     format!("its announcer still reports {ANNOUNCED:?}"),
                 );
                 continue;
             }
 
-            let index = if is_of_other(service.key_or_name(), host, &view) {
+            let index = if is_announced_elsewhere(service.key_or_name(), host, &view) {
                 None
             } else if let KeyState::Gone { index } = read_key(self.client, service).await? {
                 Some(index)
             } else {
-                left.keys.insert(service.label(), STILL_SET.to_owned());
+                remainder.keys.insert(service.label(), STILL_SET.to_owned());
                 continue;
             };
-            left.unconfirmed.extend(
+            remainder.unconfirmed.extend(
                 UnconfirmedWithdrawal::find(self.client, &view, host, service, index).await?,
             );
         }
 
-        left.others.retain(|key, _| !left.keys.contains_key(key));
-        left.others.extend(list_held(host));
-        Ok(left)
+        remainder
+            .others
+            .retain(|key, _| !remainder.keys.contains_key(key));
+        remainder.others.extend(list_held_locks(host));
+        Ok(remainder)
     }
 }
 
-/// Lists the customary directories, and those in which any host announces or locks.
+/// Lists `/services`, `/locks`, and every v2 directory in which any host announces a service or uses a lock.
 fn list_directories(view: &View) -> BTreeSet<String> {
-    let mut directories = BTreeSet::from(CUSTOMARY);
+    let mut directories = BTreeSet::from(STANDARD_DIRECTORIES);
     for host in &view.hosts {
         let services = host
             .items
@@ -179,6 +183,7 @@ fn list_directories(view: &View) -> BTreeSet<String> {
             .extend(services.filter_map(|item| Some(item.key_or_name().rsplit_once('/')?.0)));
         directories.extend(host.items.locks.iter().map(Item::key_or_name));
     }
+
     directories.remove("");
     directories.into_iter().map(String::from).collect()
 }
@@ -203,6 +208,7 @@ async fn read_key(client: &Client, service: &Item) -> Result<KeyState, Exit> {
     if response.kvs.iter().any(|found| found.lease != 0) {
         return Ok(KeyState::Announced);
     }
+
     let index = response
         .header
         .map_or(0, |header| header.revision.cast_unsigned());
@@ -220,18 +226,19 @@ fn to_node(response: &Answer) -> Result<Option<Node>, Exit> {
     }
 }
 
-/// Reads the values with a TTL at and in these keys.
+/// Reads these v2 keys or directories, and returns the values among them that have a TTL.
 async fn read_expiring(client: &Client, keys: BTreeSet<String>) -> Result<Vec<Node>, Exit> {
-    let (mut nodes, mut expiring) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
     for key in keys {
         let get = Get {
-            recursive: CUSTOMARY.contains(&key.as_str()),
+            recursive: STANDARD_DIRECTORIES.contains(&key.as_str()),
             ..Get::default()
         };
         let response = client.send(&get.request(&key)).await?;
         nodes.extend(to_node(&response)?);
     }
 
+    let mut expiring = Vec::new();
     while let Some(node) = nodes.pop() {
         if node.dir {
             nodes.extend(node.nodes);
@@ -242,10 +249,11 @@ async fn read_expiring(client: &Client, keys: BTreeSet<String>) -> Result<Vec<No
     Ok(expiring)
 }
 
-fn list_held(host: &Host) -> impl Iterator<Item = (String, String)> {
+fn list_held_locks(host: &Host) -> impl Iterator<Item = (String, String)> {
     let locks = host.items.locks.iter().filter(|item| item.state == HOLDING);
     locks.map(|item| {
-        let (process, grace) = (&item.detail, DRAIN_GRACE.as_secs());
+        let process = &item.detail;
+        let grace = DRAIN_GRACE.as_secs();
         (
             item.name.clone(),
             format!("held by {process}, whose job has {grace} s to end, unless it ignores drains"),
@@ -254,32 +262,37 @@ fn list_held(host: &Host) -> impl Iterator<Item = (String, String)> {
 }
 
 /// Returns whether an announcer of this key runs on another host.
-fn is_of_other(key: &str, host: &Host, view: &View) -> bool {
+fn is_announced_elsewhere(key: &str, host: &Host, view: &View) -> bool {
     let others = view.hosts.iter().filter(|other| other.name != host.name);
     let mut services = others.flat_map(|other| &other.items.services);
     services.any(|item| item.key_or_name() == key && item.state != NOT_RUNNING)
 }
 
-/// Returns the lock or key of a node that belongs to the host, with a description.
-fn attribute<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'n str, String)> {
+/// Returns the lock name or key of `node`, with an explanation, if the node appears to belong to `host`.
+fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'n str, String)> {
     let value = node.value.as_deref().unwrap_or_default();
     let is_name = |word: &str| word == host.name || Some(word) == host.hostname.as_deref();
     let others = view.hosts.iter().filter(|other| other.name != host.name);
+
     if let ["pid", pid, _, "on", hostname] = value.split(' ').collect::<Vec<_>>()[..] {
-        let (lock, process) = (node.key.rsplit_once('/')?.0, format!("pid {pid}"));
-        // Several daemons may share a host name.
-        let twins = others.filter(|other| other.hostname == host.hostname);
-        let is_own = is_name(hostname)
-            && twins
+        let lock = node.key.rsplit_once('/')?.0;
+        let process = format!("pid {pid}");
+
+        // Rule out a process that another daemon reports, because several daemons may share a hostname.
+        let with_same_hostname = others.filter(|other| other.hostname == host.hostname);
+        let belongs_to_host = is_name(hostname)
+            && with_same_hostname
                 .flat_map(|other| &other.items.locks)
                 .all(|item| item.detail != process);
-        return is_own.then(|| {
-            (
-                lock,
-                format!("held or requested by {process}; stop or restart that process"),
-            )
-        });
+        if !belongs_to_host {
+            return None;
+        }
+        return Some((
+            lock,
+            format!("held or requested by {process}; stop or restart that process"),
+        ));
     }
+
     let address = host.address.as_deref();
     let address =
         address.filter(|address| !address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()));
@@ -288,7 +301,10 @@ fn attribute<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'n str, S
             |c: char| !(c.is_alphanumeric() || ".-".contains(c) || address.contains(c));
         value.split(is_separator).any(|word| word == address)
     });
-    let is_own = has_address || node.key.split('/').any(is_name);
-    (is_own && !is_of_other(&node.key, host, view))
-        .then(|| (node.key.as_str(), STILL_SET.to_owned()))
+
+    let belongs_to_host = has_address || node.key.split('/').any(is_name);
+    if !belongs_to_host || is_announced_elsewhere(&node.key, host, view) {
+        return None;
+    }
+    Some((node.key.as_str(), STILL_SET.to_owned()))
 }

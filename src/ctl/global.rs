@@ -18,43 +18,43 @@ use crate::client::v3::MessageLimits;
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 
-/// The longest `--timeout`, in seconds.
+/// The largest accepted `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 
-/// The longest timeout of etcd's commands, in seconds. Longer ones are cut to it, so that a deadline can be computed.
+/// The maximum timeout of etcd 3 commands, in seconds. Larger values are clamped, so that a deadline cannot overflow.
 const ETCD_TIMEOUT_MAX: f64 = 1e9;
 
-/// The settings that every command takes, from flags, variables and the client configuration.
+/// The settings shared by all commands, merged from flags, environment variables and the client configuration file.
 #[derive(Clone)]
 pub(crate) struct GlobalOptions {
     /// The members to try, in this order; never empty when a command runs.
     pub(crate) members: Vec<Address>,
-    /// The endpoints as they were written; of the defaults only the first.
+    /// The endpoints as the user wrote them. If none were given, only the first default endpoint.
     pub(crate) endpoints: Vec<String>,
     pub(crate) mode: Mode,
-    /// Whether the command behaves as in etcd's program, and uses gRPC.
+    /// Whether the command emulates upstream etcdctl 3, and so uses gRPC.
     pub(crate) is_etcd_command: bool,
     pub(crate) output: Output,
     /// Whether each request and failure is printed.
     pub(crate) debug: bool,
     /// Whether the command has `--no-values`, which also hides request bodies and the output of hooks.
     pub(crate) hides_values: bool,
-    /// Whether the list of members is fetched first.
+    /// Whether the client fetches the cluster's member list before its first request.
     pub(crate) sync: bool,
     /// Whether requests are repeated during an outage of a reverse proxy.
     pub(crate) is_patient: bool,
-    /// The timeout for a response; none for the client's defaults.
+    /// The timeout for each response, or `None` to use the client's defaults.
     pub(crate) timeout: Option<Duration>,
-    /// The timeout for the whole command; none for a command that runs until it is stopped.
+    /// The timeout for the whole command. Always `None` for a command that runs until it is stopped.
     pub(crate) total_timeout: Option<Duration>,
     /// The timeout for opening a connection; none for the default.
     pub(crate) dial_timeout: Option<Duration>,
     pub(crate) message_limits: MessageLimits,
-    /// TLS for members whose URL is `https`.
+    /// The TLS connector for members with an `https` URL.
     pub(crate) tls: Connector,
-    /// The name and the password of a user.
+    /// The user name and password to authenticate with.
     pub(crate) credentials: Option<(String, String)>,
-    /// The files that `tls` and `credentials` came from; only for commands that read them again.
+    /// The files that `tls` and `credentials` were read from. Set only for commands that reload them while running.
     pub(crate) credential_files: Option<CredentialFiles>,
 }
 
@@ -65,6 +65,7 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
             .value_parser(clap::value_parser!(usize))
             .hide(mode != Mode::Etcd)
     };
+
     let flags = [
         peers(),
         file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: /etc/etcd/client.conf)."),
@@ -100,12 +101,12 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
         args::option("dial-timeout", "SECONDS", "Timeout for opening a connection (default: 2).").value_parser(parse_seconds),
         size("max-request-bytes", "Longest v3 request, in bytes (default: no limit)."),
         size("max-recv-bytes", "Longest v3 response, in bytes (default: no limit). Does not apply to watches and snapshots."),
-        // Flags of etcdctl 3. Connections have a keepalive of their own.
+        // Accept these etcdctl 3 flags for compatibility. The keepalive values are unused, because connections set their own.
         args::option("keepalive-time", "SECONDS", "").hide(true).value_parser(parse_seconds),
         args::option("keepalive-timeout", "SECONDS", "").hide(true).value_parser(parse_seconds),
         args::boolean("insecure-transport", "").hide(true),
         args::switch("insecure-skip-tls-verify", "Accept any certificate of a server; for tests only.").hide(mode != Mode::Etcd),
-        // Flags of etcdctl 2. The first is refused with advice; the others only modify it.
+        // Parse the DNS discovery flags of etcdctl 2, so that `--discovery-srv` can be rejected with advice.
         args::option("discovery-srv", "DOMAIN", "").short('D').hide(true),
         args::option("discovery-srv-name", "NAME", "").hide(true),
         args::switch("insecure-discovery", "").hide(true),
@@ -132,7 +133,8 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
             .action(ArgAction::Version)
             .help("Print the version."),
     ];
-    // Without the setting, the commands that take them show them.
+
+    // Hide these flags from the global help unless the default API is 3. The commands that use them list them themselves.
     let output = output_flags().map(|flag| flag.hide(mode != Mode::Etcd));
     let flags = flags.into_iter().chain(output).map(|flag| {
         let is_global = flag.get_id() != "version";
@@ -148,16 +150,21 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     flags.collect()
 }
 
-/// Returns etcd's variables for TLS and the user under our names, for commands that we start without the setting.
+/// Translates upstream etcdctl's environment variables for endpoints, TLS and the user into this program's variables.
+/// The result is for child processes, which run with `ETCDCTL_DEFAULT_API=2`.
 pub(super) fn translate_variables() -> Vec<(&'static str, String)> {
     let read = args::variable;
     let user = read("ETCDCTL_USER").and_then(|name| match read("ETCDCTL_PASSWORD") {
-        // Ours cannot express a name with a colon.
-        Some(password) => (!name.contains(':')).then(|| format!("{name}:{password}")),
+        // Skip a user name that contains a colon, because the `USER:PASSWORD` format cannot represent it.
+        Some(_) if name.contains(':') => None,
+        Some(password) => Some(format!("{name}:{password}")),
         None => Some(name),
     });
-    let (ca, cert) = (read("ETCDCTL_CACERT"), read("ETCDCTL_CERT"));
-    // Without the setting, certificates do not decide on TLS.
+
+    let ca = read("ETCDCTL_CACERT");
+    let cert = read("ETCDCTL_CERT");
+
+    // Add `https://` to bare endpoints if certificates are set, because the child process does not infer TLS from them.
     let is_tls = ca.is_some() || cert.is_some();
     let translate = |url: &str| match normalize_endpoint(url.trim()) {
         url if !is_tls || url.is_empty() || url.contains("://") => url,
@@ -165,19 +172,23 @@ pub(super) fn translate_variables() -> Vec<(&'static str, String)> {
     };
     let urls = read("ETCDCTL_ENDPOINTS")
         .map(|urls| Vec::from_iter(urls.split(',').map(translate)).join(","));
-    let own = [
+
+    let translated = [
         ("ETCDCTL_CA_FILE", ca),
         ("ETCDCTL_CERT_FILE", cert),
         ("ETCDCTL_KEY_FILE", read("ETCDCTL_KEY")),
         ("ETCDCTL_USERNAME", user),
     ];
-    let unset = own.into_iter().filter(|(name, _)| read(name).is_none());
-    let all = unset.chain([("ETCDCTL_ENDPOINTS", urls)]);
-    all.filter_map(|(name, value)| Some((name, value?)))
+    let unset = translated
+        .into_iter()
+        .filter(|(name, _)| read(name).is_none());
+    let variables = unset.chain([("ETCDCTL_ENDPOINTS", urls)]);
+    variables
+        .filter_map(|(name, value)| Some((name, value?)))
         .collect()
 }
 
-/// Returns a variable of etcd's program whose flag is given too.
+/// Returns the name of an upstream etcdctl environment variable that is set although its flag is also given.
 pub(super) fn find_conflict(mode: Mode, matches: &ArgMatches) -> Option<&'static str> {
     let mut flags = ETCD_VARIABLES
         .iter()
@@ -196,7 +207,7 @@ pub(super) fn key_file() -> Arg {
     file("key-file", "ETCDCTL_KEY_FILE", help).help_heading("Global options")
 }
 
-/// Returns the flags for the format of etcd's commands.
+/// Returns `--write-out` and `--hex`, the output flags of the etcd 3 commands.
 pub(super) fn output_flags() -> [Arg; 2] {
     let help = "Output format of etcd's commands (default: follows --output, where extended means fields).";
     [
@@ -217,7 +228,7 @@ fn peers() -> Arg {
     Arg::new("peers")
         .short('C')
         .long("peers")
-        // As in etcdctl 2.
+        // Accept `--endpoint` too, for compatibility with etcdctl 2.
         .alias("endpoint")
         .action(ArgAction::Append)
         .value_delimiter(',')
@@ -237,7 +248,7 @@ fn file(name: &'static str, variable: &'static str, help: &'static str) -> Arg {
 }
 
 impl GlobalOptions {
-    /// Creates the options of a command line without flags.
+    /// Creates options for these members, with every other setting at its default.
     pub(crate) fn new(members: Vec<Address>, tls: Connector) -> Self {
         Self {
             endpoints: members.iter().map(Address::url).collect(),
@@ -259,16 +270,16 @@ impl GlobalOptions {
         }
     }
 
-    /// Reads the flags, the variables and the configuration file, given the matches of the whole command line.
+    /// Reads the options from the flags, the environment and the configuration file. `matches` is the top-level parse result.
     ///
     /// # Errors
     ///
-    /// A setting is not valid, or a file that it names cannot be read.
+    /// Fails if a setting is invalid, or if a file that it names cannot be read.
     pub(super) fn read(mode: Mode, policy: Policy, matches: &ArgMatches) -> Result<Self, Exit> {
         Self::read_for(mode, policy, false, matches)
     }
 
-    /// Does the same for a command of etcd's program.
+    /// Reads the options for a command that emulates upstream etcdctl 3. An offline command gets the defaults.
     pub(super) fn read_for_etcd(
         mode: Mode,
         policy: Policy,
@@ -277,6 +288,7 @@ impl GlobalOptions {
         if policy.uses_cluster {
             return Self::read_for(mode, policy, true, matches);
         }
+
         let local = Self::new(Vec::new(), Connector::default());
         Ok(Self {
             mode,
@@ -302,25 +314,29 @@ impl GlobalOptions {
                 credential_files = Some(CredentialFiles::new(flags, config.clone()));
             }
         }
+
         let (mut endpoints, members): (Vec<_>, _) = config
             .endpoints(policy.socket, mode, is_etcd_command)?
             .into_iter()
             .unzip();
         if config.has_default_endpoints() {
-            // The others are further ways to the same member.
+            // Keep only the first default endpoint, because the others are alternative addresses of the same member.
             endpoints.truncate(1);
         }
+
         let ask = if is_etcd_command {
             password::ask_as_etcd
         } else {
             password::ask
         };
         let timeout = |name| timeout(matches, name, is_etcd_command || mode == Mode::Etcd);
-        // etcd's program does not log in with an empty name or password.
+
+        // Ignore credentials with an empty name or password in etcd 3 commands, as upstream etcdctl does.
         let is_used = |(name, password): &(String, String)| {
-            !is_etcd_command || !name.is_empty() && !password.is_empty()
+            !is_etcd_command || (!name.is_empty() && !password.is_empty())
         };
-        // etcd's program takes 0 for no limit.
+
+        // Treat a size of 0 as no limit, as upstream etcdctl does.
         let read_size = |name| {
             matches
                 .get_one::<usize>(name)
@@ -328,6 +344,7 @@ impl GlobalOptions {
                 .filter(|bytes| *bytes > 0)
         };
         let has_dial_timeout = matches.get_one::<f64>("dial-timeout") != Some(&0.0);
+
         Ok(Self {
             members,
             endpoints,
@@ -348,7 +365,10 @@ impl GlobalOptions {
             sync: !config.no_sync,
             is_patient: policy.is_patient,
             timeout: timeout("timeout")?,
-            total_timeout: timeout("total-timeout")?.filter(|_| !policy.is_endless),
+            total_timeout: {
+                let limit = timeout("total-timeout")?;
+                if policy.is_endless { None } else { limit }
+            },
             tls: config.connector()?,
             credentials: config.credentials(ask)?.filter(is_used),
             credential_files,
@@ -378,6 +398,7 @@ fn timeout(matches: &ArgMatches, name: &str, is_etcd: bool) -> Result<Option<Dur
     let Some(seconds) = matches.get_one::<f64>(name).copied() else {
         return Ok(None);
     };
+
     match Duration::try_from_secs_f64(seconds.clamp(0.0, ETCD_TIMEOUT_MAX)) {
         Ok(limit) if (is_etcd || seconds <= TIMEOUT_MAX) && !limit.is_zero() => Ok(Some(limit)),
         _ if is_etcd => Err(Exit::usage(format!(

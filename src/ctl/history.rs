@@ -1,4 +1,4 @@
-//! `etcdctl history`.
+//! `etcdctl history`: lists and shows recorded changes, and sets which prefixes are tracked.
 
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use serde_json::json;
@@ -17,7 +17,7 @@ use crate::fleet::history::{
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome};
 use crate::host::stderr;
 
-/// The number of keys that a row names.
+/// The maximum number of keys listed in one row of the history table.
 const NAMED_MAX: usize = 3;
 
 #[derive(Parser)]
@@ -83,18 +83,19 @@ struct HistoryArgs {
     secrets: bool,
 }
 
-/// Returns the command line.
+/// Returns the clap definition of `etcdctl history`.
 pub(crate) fn command() -> Command {
     HistoryArgs::command()
 }
 
-/// Runs the command.
+/// Lists changes, shows one change, or manages the tracked prefixes, depending on the flags.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let args =
         HistoryArgs::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;
+
     let given = [&args.key, &args.track, &args.untrack];
     let given = given.into_iter().find_map(Option::as_deref);
-    // As tables show a v3 key.
+    // Accept a `v3:` prefix, because that is how tables print v3 keys.
     let labelled = given.and_then(|key| key.strip_prefix("v3:"));
     let api = (args.api.as_deref().and_then(Api::from_name)).or(labelled.map(|_| Api::V3));
     let key = labelled.or(given);
@@ -104,10 +105,9 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             "history: the key is empty; / stands for all keys",
         ));
     }
-    if api.is_none()
-        && global.mode == Mode::Etcd
-        && (args.track.is_some() || args.untrack.is_some())
-    {
+
+    let changes_tracking = args.track.is_some() || args.untrack.is_some();
+    if changes_tracking && api.is_none() && global.mode == Mode::Etcd {
         stderr::line(format_args!(
             "etcdctl: warning: this is a prefix of v2 keys, which etcdctl put does not write; add --api v3 or --api v2"
         ));
@@ -133,8 +133,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 ..HistoryQuery::default()
             };
             let page = session.client.fetch_history(&query).await?;
+
             if args.tracked {
-                let text: String = page.tracked.iter().map(|one| label(one) + "\n").collect();
+                let text: String = page
+                    .tracked
+                    .iter()
+                    .map(|prefix| label(prefix) + "\n")
+                    .collect();
                 let json = json!({ "tracked": page.tracked });
                 return Ok(session.output.print_result(&text, &json)?);
             }
@@ -165,6 +170,7 @@ async fn track(session: &Session, api: Api, prefix: &str, is_tracked: bool) -> R
     };
     let tracked = TrackedPrefix { api, prefix };
     session.client.set_tracking(&tracked, is_tracked).await?;
+
     let state = if is_tracked {
         "tracked"
     } else {
@@ -193,7 +199,9 @@ fn list(session: &Session, page: &HistoryPage, key: Option<&str>) -> Result<(), 
     };
 
     session.output.print_result(&text, &json!(page))?;
-    if let Some(last) = page.changes.last().filter(|_| page.more) {
+    if page.more
+        && let Some(last) = page.changes.last()
+    {
         stderr::line(format_args!(
             "there are older changes: add --before {}",
             last.id
@@ -230,7 +238,7 @@ fn to_row(change: &HistoryEntry, key: Option<&str>) -> [String; 6] {
     ]
 }
 
-/// Returns a text such as `failed, undone by 8`.
+/// Returns a short description of a change's outcome, such as `failed, undone by 8`.
 fn name_outcome(change: &HistoryEntry) -> Option<String> {
     let outcome = change.outcome.as_ref()?;
     let mut text = outcome.name().to_owned();
@@ -243,7 +251,7 @@ fn name_outcome(change: &HistoryEntry) -> Option<String> {
     Some(text)
 }
 
-/// Formats the outcome of a change and, after a failure, the suspects and the reason against an undo.
+/// Formats the outcome of a change. After a failure, adds the suspected causes and why an automatic undo was declined.
 fn format_outcome(change: &HistoryEntry) -> String {
     let mut lines = Vec::from_iter(name_outcome(change).map(|name| format!("outcome: {name}")));
 

@@ -60,7 +60,7 @@ use mode::Mode;
 use policy::ChoosePolicy;
 use v3::etcd;
 
-/// One command: its command line, the function that executes it, and its retries and timeouts.
+/// An `etcdctl` command: its clap definition, the function that runs it, and its retry and timeout policy.
 struct Verb {
     command: fn() -> Command,
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
@@ -187,7 +187,7 @@ const GROUPS: &[Group] = &[
     },
 ];
 
-/// Runs `etcdctl` with these arguments, the program's name first.
+/// Runs `etcdctl`, prints any error, and returns the exit code. The first argument is the program name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let program = arguments.first().map(std::path::Path::new);
@@ -195,12 +195,13 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         v3::etcdutl::run(&arguments)
     } else {
         Mode::read().and_then(|mode| {
-            execute(mode, &arguments).or_else(|own| api_fallback::retry(mode, &arguments, own))
+            execute(mode, &arguments).or_else(|exit| api_fallback::retry(mode, &arguments, exit))
         })
     };
     let Err(exit) = result else {
         return ExitCode::SUCCESS;
     };
+
     if !exit.message.is_empty() {
         if wants_json(arguments) {
             stderr::line(exit.to_json());
@@ -213,13 +214,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     exit.code.into()
 }
 
-/// Returns whether errors are to be printed as JSON. The command line may be the error.
+/// Returns whether errors must be printed as JSON. Scans the arguments directly, because they may have failed to parse.
 fn wants_json(arguments: Vec<OsString>) -> bool {
     let Ok(words) = argv::normalize(&Parser::new(Mode::Own).sparse(&arguments), arguments) else {
         return false;
     };
-    let own = words.iter().take_while(|word| *word != "--");
-    let formats = own.filter(|word| word.to_string_lossy().starts_with("--output="));
+
+    let before_separator = words.iter().take_while(|word| *word != "--");
+    let formats = before_separator.filter(|word| word.to_string_lossy().starts_with("--output="));
     formats.last().is_some_and(|last| last == "--output=json")
 }
 
@@ -234,11 +236,10 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
     if is_etcd {
         return etcd::run(mode, &matches);
     }
+
     let is_given = |id: &&str| global::is_given(&matches, id);
-    if let Some(flag) = ["write-out", "hex"]
-        .into_iter()
-        .find(is_given)
-        .filter(|_| name != "v3")
+    if let Some(flag) = ["write-out", "hex"].into_iter().find(is_given)
+        && name != "v3"
     {
         let tip = v3::hints::suggest_setting(mode, name).unwrap_or_default();
         return Err(Exit::usage(format!(
@@ -250,6 +251,7 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         return Err(Exit::usage(format!("unknown command {name}")));
     };
     let global = GlobalOptions::read(mode, (verb.policy)(inner), &matches)?;
+
     let has_fallback = api_fallback::VERBS.contains(&name);
     if !has_fallback {
         v3::hints::explain_api_variable(name, &global);
@@ -265,12 +267,12 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
     Ok(())
 }
 
-/// A parser of command lines.
+/// The parser for `etcdctl` arguments, in native or etcd 3 compatibility mode.
 #[derive(Clone, Copy)]
 struct Parser {
-    /// The mode that decides on the variables.
+    /// The mode that selects which environment variables are read.
     mode: Mode,
-    /// The mode that decides on the commands.
+    /// The mode that selects which set of commands is accepted.
     commands: Mode,
 }
 
@@ -282,11 +284,12 @@ impl Parser {
         }
     }
 
-    /// Parses a command line, and tells whether its command is one of etcd's program.
+    /// Parses a command line. Returns the matches, and whether the command emulates upstream etcdctl 3.
     fn parse(self, arguments: &[OsString]) -> Result<(ArgMatches, bool), Exit> {
         if let Some(parsed) = self.try_parse(arguments) {
             return Ok(parsed);
         }
+
         let mut command = command(self.mode);
         if let Some(moved) = etcd::move_early_flags(self.mode, &command, arguments) {
             return self.parse(&moved);
@@ -297,23 +300,27 @@ impl Parser {
             Ok(matches) => return Ok((matches, false)),
             Err(error) => explain_missing(error, &command, &words),
         };
+
         let (name, _) = command_path(&words);
         let mut exit = to_exit(self.mode, &error, &words);
         if exit.code == 0 {
             return Err(exit);
         }
+
         if self.mode == Mode::Etcd {
-            // Such as `role grant --path` and `snapshot save --keep`, which etcd's program would refuse.
-            let own = Self {
+            if !matches!(name, "user" | "role" | "snapshot") {
+                return Err(exit);
+            }
+
+            // Retry with the native commands, to accept forms that upstream etcdctl lacks, such as `role grant --path`
+            // and `snapshot save --keep`.
+            let native = Self {
                 commands: Mode::Own,
                 ..self
             };
-            let may_be_own = matches!(name, "user" | "role" | "snapshot");
-            return may_be_own
-                .then(|| own.try_parse(arguments))
-                .flatten()
-                .ok_or(exit);
+            return native.try_parse(arguments).ok_or(exit);
         }
+
         let is_unknown = context(&error, ContextKind::InvalidSubcommand) == Some(name);
         if is_unknown || Self::new(Mode::Etcd).try_parse(arguments).is_some() {
             exit.message += &v3::hints::suggest_setting(self.mode, name).unwrap_or_default();
@@ -321,7 +328,7 @@ impl Parser {
         Err(exit)
     }
 
-    /// Parses a valid command line.
+    /// Parses a command line without building the help. Returns `None` on any error, which [`Self::parse`] then explains.
     fn try_parse(self, arguments: &[OsString]) -> Option<(ArgMatches, bool)> {
         let command = self.sparse(arguments);
         let words = argv::normalize(&command, arguments.iter().cloned()).ok()?;
@@ -330,12 +337,13 @@ impl Parser {
         Some((command.try_get_matches_from(&words).ok()?, is_etcd))
     }
 
-    /// Builds only the commands that the arguments name: all of them, with the help, would take most of the start.
+    /// Builds a clap command with only the subcommands named in `arguments`. Building all of them would dominate startup time.
     fn sparse(self, arguments: &[OsString]) -> Command {
         let is_named = |command: &Command| {
             let mut names = command.get_all_aliases().chain([command.get_name()]);
             names.any(|name| arguments.iter().any(|word| word == name))
         };
+
         let commands = groups(self.commands)
             .into_iter()
             .flat_map(|(_, commands)| commands);
@@ -345,7 +353,7 @@ impl Parser {
     }
 }
 
-/// Returns the command and its subcommand. In normalized `words`, a flag includes its value.
+/// Returns the names of the command and its subcommand. `words` must be normalized, so that a flag and its value are one word.
 fn command_path(words: &[OsString]) -> (&str, &str) {
     let texts = words.iter().skip(1).filter_map(|word| word.to_str());
     let mut names = texts
@@ -361,26 +369,32 @@ fn verbs() -> impl Iterator<Item = &'static Verb> {
     GROUPS.iter().flat_map(|group| group.verbs)
 }
 
-/// Returns the commands of each group, with its heading.
+/// Returns each heading of the help with the commands listed below it.
 fn groups(mode: Mode) -> Vec<(&'static str, Vec<Command>)> {
     let commands = |group: &Group| {
-        let own = group.verbs.iter().map(|verb| (verb.command)());
-        let own = own.filter(|command| !etcd::is_active(mode, command.get_name(), ""));
-        own.map(etcd::extend).collect()
+        group
+            .verbs
+            .iter()
+            .map(|verb| (verb.command)())
+            .filter(|command| !etcd::is_active(mode, command.get_name(), ""))
+            .map(etcd::extend)
+            .collect()
     };
     let mut groups: Vec<_> = GROUPS
         .iter()
         .map(|group| (group.heading, commands(group)))
         .collect();
+
     let place = if mode == Mode::Etcd { 0 } else { 2 };
     groups.insert(place, ("Commands of etcd 3", etcd::commands(mode)));
     groups
 }
 
-/// Returns the layout of the help. clap has one heading for all commands, so each group is rendered by itself.
+/// Returns the template for the top-level help. Renders each command group separately, because clap supports only one heading.
 fn help_template(groups: &[(&str, Vec<Command>)]) -> String {
-    let all = groups.iter().flat_map(|(_, commands)| commands);
-    let width = all
+    let width = groups
+        .iter()
+        .flat_map(|(_, commands)| commands)
         .map(|command| command.get_name().len())
         .max()
         .unwrap_or(0);
@@ -389,6 +403,7 @@ fn help_template(groups: &[(&str, Vec<Command>)]) -> String {
             .about(command.get_about().cloned().unwrap_or_default())
             .hide(command.is_hide_set())
     };
+
     let mut template =
         String::from("{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n");
     for (heading, commands) in groups {
@@ -401,7 +416,7 @@ fn help_template(groups: &[(&str, Vec<Command>)]) -> String {
     template + "Global options:\n{options}{after-help}"
 }
 
-/// Returns the whole command line, built.
+/// Builds the complete clap definition of `etcdctl`, with all subcommands and help texts.
 fn command(mode: Mode) -> Command {
     let groups = groups(mode);
     let setting = if mode == Mode::Etcd {
@@ -412,6 +427,7 @@ fn command(mode: Mode) -> Command {
          variables and have the exit statuses of etcd's etcdctl 3.5. ETCDCTL_API=2 overrides that. With ETCDCTL_API=3 alone, \
          etcd's forms of snapshot and member run where ours fail."
     };
+
     let mut command = root(mode)
         .about(
             "Command-line client of etcd, the replicated key-value store that is part of the OS. It reads and writes keys \
@@ -439,16 +455,16 @@ fn command(mode: Mode) -> Command {
     command
 }
 
-/// Returns the command line without commands and help.
+/// Returns the top-level clap command with the global flags, but without subcommands or help texts.
 fn root(mode: Mode) -> Command {
     Command::new("etcdctl")
-        // Scripts parse this line.
+        // Keep the format of the version line, because scripts parse it.
         .version(format!("version {API_VERSION}"))
         .disable_version_flag(true)
         .args(global::flags(mode))
 }
 
-/// Converts an error of the parser. Help and version are success; anything else is a usage error.
+/// Converts a clap error to an [`Exit`]. Prints requested help or version text and succeeds; anything else is a usage error.
 fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     let text = error.render().to_string();
     if matches!(
@@ -457,35 +473,41 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     ) {
         return terminal::output::print(&text).map_or_else(Exit::from, |()| Exit::success());
     }
+
     let text = crate::util::redact::message(&text);
     let (name, inner) = command_path(words);
     if etcd::is_active(mode, name, inner) {
         if error.kind() == ErrorKind::MissingSubcommand {
-            // etcd's program prints the help.
-            let mut all = command(mode);
-            let help = all.find_subcommand_mut(name).map(Command::render_help);
+            // Print the help and succeed when the subcommand is missing, as upstream etcdctl does.
+            let mut etcdctl = command(mode);
+            let help = etcdctl.find_subcommand_mut(name).map(Command::render_help);
             return terminal::output::print(&help.unwrap_or_default().to_string())
                 .map_or_else(Exit::from, |()| Exit::success());
         }
+
         let tip = etcd::explain_missing_flag(error, name);
         let text = tip.as_deref().unwrap_or(&text);
         return Exit::plain(etcd::parse_status(error, name), text.trim_end());
     }
+
     let message = unsupported_format(error).or_else(|| foreign_name(error, name));
     Exit::plain(1, message.unwrap_or_else(|| String::from(text.trim_end())))
 }
 
-/// Gives the error of a missing argument the usage of the help. clap's lists the options set by variables as if they were required.
+/// Replaces the usage line in a missing-argument error with the line from `--help`. The line that clap generates shows
+/// options set by environment variables as if they were required.
 fn explain_missing(mut error: clap::Error, root: &Command, words: &[OsString]) -> clap::Error {
     if error.kind() != ErrorKind::MissingRequiredArgument {
         return error;
     }
+
     let mut command = root;
     for word in words.iter().skip(1) {
         command = command.find_subcommand(word).unwrap_or(command);
     }
     let usage = command.clone().render_usage();
     error.insert(ContextKind::Usage, ContextValue::StyledStr(usage));
+
     if command.get_name() == "undo" {
         let tip = "'etcdctl history' lists the changes with their IDs, the newest first";
         error.insert(
@@ -496,7 +518,7 @@ fn explain_missing(mut error: clap::Error, root: &Command, words: &[OsString]) -
     error
 }
 
-/// Returns the text of a part of an error.
+/// Returns the context value `kind` of a clap error, if it is a string.
 fn context(error: &clap::Error, kind: ContextKind) -> Option<&str> {
     match error.get(kind) {
         Some(ContextValue::String(text)) => Some(text.as_str()),
@@ -504,7 +526,7 @@ fn context(error: &clap::Error, kind: ContextKind) -> Option<&str> {
     }
 }
 
-/// Returns the message for the name that a command has in other programs.
+/// Returns an error message with a tip if the unknown command is known from another tool, such as upstream etcdctl.
 fn foreign_name(error: &clap::Error, first: &str) -> Option<String> {
     let name = context(error, ContextKind::InvalidSubcommand).filter(|name| *name == first)?;
     let tip = if etcd::MISSING.contains(&name) {
@@ -520,7 +542,7 @@ fn foreign_name(error: &clap::Error, first: &str) -> Option<String> {
     ))
 }
 
-/// Returns the message of 0.4 for an unknown `--output`.
+/// Returns the message that etcdctl 0.4 prints for an invalid `--output` value, or `None` for any other error.
 fn unsupported_format(error: &clap::Error) -> Option<String> {
     let value = context(error, ContextKind::InvalidValue)?;
     context(error, ContextKind::InvalidArg)?

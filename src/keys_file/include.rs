@@ -1,4 +1,6 @@
-//! `!file`. CI runs `diff` on pull requests, so a keys file must not reach CI's own files.
+//! The `!file` tag, which includes a file's content as a value.
+//!
+//! Paths are confined to the keys file's directory, so that a pull request cannot read CI's own files when CI runs `diff`.
 
 use std::io;
 use std::path::{Component, Path};
@@ -6,7 +8,7 @@ use std::path::{Component, Path};
 use crate::fleet::history::APPLY_BYTES_MAX;
 use crate::util::user_file;
 
-/// The reason why a file is not included.
+/// The reason why a `!file` include has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IncludeError {
     #[error("a pipe or standard input has no directory; name the keys file itself")]
@@ -23,22 +25,25 @@ pub(super) enum IncludeError {
     Unreadable(#[from] io::Error),
 }
 
-/// Reads a file below the canonical `directory`, byte for byte.
+/// Reads the raw bytes of the file `name`, which must be inside `directory`. `directory` must be a canonical path.
 pub(super) fn read_included(directory: Option<&Path>, name: &str) -> Result<Vec<u8>, IncludeError> {
     let directory = directory.ok_or(IncludeError::NoDirectory)?;
     let mut path = directory.to_owned();
-    // Each step is checked, so that the error does not depend on the content of a directory outside.
+
+    // Check the path after each component, so that the error cannot reveal which files exist outside the directory.
     for component in Path::new(name).components() {
         path = path.join(component).canonicalize()?;
         if component == Component::RootDir || !path.starts_with(directory) {
             return Err(IncludeError::Outside);
         }
     }
+
     if path.iter().any(|name| name == ".git") {
         return Err(IncludeError::InGit);
     }
     if !path.is_file() {
         return Err(IncludeError::NotRegular);
     }
+
     Ok(user_file::read_bytes(&path, APPLY_BYTES_MAX as u64)?)
 }

@@ -1,4 +1,4 @@
-//! The keys file: the wanted content of some prefixes, as YAML or JSON. `etcdctl diff` and `apply` read it, and
+//! The keys file: the desired keys and values below a set of prefixes, as YAML or JSON. `etcdctl diff` and `apply` read it, and
 //! `export --format keys` writes it.
 
 #[cfg(test)]
@@ -23,10 +23,10 @@ pub(crate) use problem::KeysFileError;
 use problem::KeysProblem;
 pub(crate) use write::format_keys_file;
 
-/// The size limit of the file itself, in bytes.
+/// The maximum size of a keys file in bytes, not counting included files.
 const SIZE_MAX: u64 = 8 * MIB;
 
-/// A valid keys file.
+/// A parsed and validated keys file.
 #[derive(Debug, Default)]
 pub(crate) struct KeysFile {
     /// The keyspace, if the file names one.
@@ -35,17 +35,17 @@ pub(crate) struct KeysFile {
     pub(crate) is_secret: bool,
     /// The name under which the cluster records the file as the owner of its keys.
     owner: String,
-    /// The prefixes, without a final slash.
+    /// The prefixes that the file owns, without trailing slashes, each with its position in the file.
     prefixes: BTreeMap<String, Position>,
     keys: BTreeMap<String, Located<Vec<u8>>>,
 }
 
 impl KeysFile {
-    /// Reads a file and those that it includes. The path `-` is standard input.
+    /// Reads a keys file and the files that it includes. The path `-` means standard input.
     ///
     /// # Errors
     ///
-    /// The first [`KeysProblem`] of the file.
+    /// Returns the first [`KeysProblem`] found in the file.
     pub(crate) fn read(path: &Path) -> Result<Self, KeysFileError> {
         let (text, directory) = if path == Path::new("-") {
             (user_file::read_from(stdin(), SIZE_MAX), None)
@@ -53,10 +53,12 @@ impl KeysFile {
             (user_file::read(path, SIZE_MAX), find_directory(path))
         };
         let text = text.map_err(|error| KeysProblem::Unreadable(error).at(Position::default()))?;
+
         if is_json(path, &text) {
             check_json(&text)
                 .map_err(|error| KeysProblem::Syntax(error.cause).at(error.position))?;
         }
+
         let mut file = parse::parse(&text, directory.as_deref())?;
         file.owner = directory.map_or_else(
             || "standard input".to_owned(),
@@ -65,7 +67,7 @@ impl KeysFile {
         Ok(file)
     }
 
-    /// Returns the content as the cluster takes it.
+    /// Converts the file to the [`WantedKeys`] that diff and apply requests send to the cluster.
     pub(crate) fn to_wanted(&self) -> WantedKeys {
         let keys = self.keys.iter();
         WantedKeys {
@@ -86,13 +88,13 @@ impl KeysFile {
             .map(|(key, found)| (key.as_str(), found.value.as_slice()))
     }
 
-    /// Returns a warning, with its line, for each name that v2 hides from a listing of its prefix.
+    /// Returns a line number and a warning for each key or directory that v2 hides because its name begins with `_`.
     pub(crate) fn list_warnings(&self) -> Vec<(usize, String)> {
         if self.api == Some(Api::V3) {
             return Vec::new();
         }
 
-        // A hidden directory gets one warning, at the first of its keys.
+        // Group the keys by hidden path, so that a hidden directory gets only one warning, at the line of its first key.
         let mut lines = BTreeMap::new();
         for (key, found) in &self.keys {
             if let Some(hidden) = self.find_hidden_path(key) {
@@ -113,7 +115,7 @@ impl KeysFile {
         warnings
     }
 
-    /// Returns a key up to its first name that is below the prefix and begins with `_`.
+    /// Truncates `key` after its first hidden component (starting with `_`) below the prefix. Returns `None` if it has none.
     fn find_hidden_path<'k>(&self, key: &'k str) -> Option<&'k str> {
         let prefix = list_parents(key).find(|path| self.prefixes.contains_key(*path))?;
         list_parents(key).chain([key]).find(|path| {
@@ -122,7 +124,7 @@ impl KeysFile {
         })
     }
 
-    /// Returns the line that names a key, or else its prefix.
+    /// Returns the line that defines `key` or, if the file lacks that key, the line of the prefix that contains it.
     pub(crate) fn find_line(&self, key: &str) -> Option<usize> {
         let of_prefix = || {
             list_parents(key)
@@ -134,12 +136,12 @@ impl KeysFile {
     }
 }
 
-/// Returns the paths above a key.
+/// Returns the ancestor paths of a key, shortest first: `""`, `/a` and `/a/b` for `/a/b/c`.
 pub(crate) fn list_parents(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(|(end, _)| &key[..end])
 }
 
-/// Returns whether a file is meant as JSON, by its name or else by its start.
+/// Returns whether a file is JSON, judging by its extension or, failing that, by its first characters.
 fn is_json(path: &Path, text: &str) -> bool {
     match path.extension().and_then(|extension| extension.to_str()) {
         Some("json") => true,
@@ -151,14 +153,18 @@ fn is_json(path: &Path, text: &str) -> bool {
     }
 }
 
-/// Returns the canonical directory of a file; none for a stream. If the file is a link, this is the directory of the
-/// link, whose author must not choose what `!file` can read.
+/// Returns the canonical directory that contains `path`, or `None` for a stream such as a pipe. For a symlink, returns the
+/// link's directory and not the target's, so that the link's author cannot choose what `!file` may read.
 fn find_directory(path: &Path) -> Option<PathBuf> {
     let directory = std::path::absolute(path)
         .ok()?
         .parent()?
         .canonicalize()
         .ok()?;
+
     let is_descriptor = directory == Path::new("/dev") || directory.starts_with("/proc");
-    (path.is_file() && !is_descriptor).then_some(directory)
+    if !path.is_file() || is_descriptor {
+        return None;
+    }
+    Some(directory)
 }

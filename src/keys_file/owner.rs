@@ -1,39 +1,46 @@
-//! The name under which the cluster records a file. It tells repositories apart, and is the same in each checkout of one.
+//! Derives the name under which the cluster records a keys file as the owner of its keys.
+//!
+//! The name distinguishes repositories, but is the same in every checkout of a repository.
 
 use std::path::{Path, PathBuf};
 
 use crate::fleet::history::FILE_BYTES_MAX;
 use crate::util::user_file::{self, MIB};
 
-/// Returns the name of the git repository and the file's path in it; outside one, the file's last two names.
+/// Returns the owner name of a keys file: `REPOSITORY/PATH` inside a git repository, and `DIRECTORY/FILE` elsewhere.
 pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
-    let top = directory
+    let root = directory
         .ancestors()
-        .find(|above| above.join(".git").exists());
-    let top = top.unwrap_or(directory);
-    let mut owner = match name_repository(top) {
+        .find(|ancestor| ancestor.join(".git").exists());
+    let root = root.unwrap_or(directory);
+
+    let mut owner = match name_repository(root) {
         Some(name) => PathBuf::from(name),
-        None => PathBuf::from(top.file_name().unwrap_or_default()),
+        None => PathBuf::from(root.file_name().unwrap_or_default()),
     };
-    owner.extend(directory.strip_prefix(top).ok());
+    owner.extend(directory.strip_prefix(root).ok());
     owner.extend(path.file_name());
+
     let name = owner.to_string_lossy();
     name[name.ceil_char_boundary(name.len().saturating_sub(FILE_BYTES_MAX))..].to_owned()
 }
 
-/// Returns the name that `git clone` gives a copy of the checkout's origin, or else of the checkout. CI may lack `git`.
-fn name_repository(top: &Path) -> Option<String> {
+/// Returns the repository name that `git clone` would derive from the origin URL, or from the checkout's path if there is
+/// no origin. Reads git's files directly, because CI may not have `git` installed.
+fn name_repository(root: &Path) -> Option<String> {
     let read = |path: &Path| user_file::read(path, MIB).ok();
-    let mut git = top.join(".git");
-    // Worktrees and submodules have a file there.
+    let mut git = root.join(".git");
+
+    // Follow the `gitdir:` pointer, because `.git` is a file in worktrees and submodules.
     if git.is_file() {
-        git = top.join(read(&git)?.strip_prefix("gitdir:")?.trim());
+        git = root.join(read(&git)?.strip_prefix("gitdir:")?.trim());
     }
     if let Some(common) = read(&git.join("commondir")) {
         git = git.join(common.trim()).canonicalize().ok()?;
     }
+
     let config = read(&git.join("config"))?;
-    // A URL can have credentials before its host and in its query.
+    // Keep only the URL's last path component, because its user info and query string can contain credentials.
     let url = find_origin(&config).or(git.to_str())?.split('?').next()?;
     let mut names = url
         .rsplit(['/', ':', '@'])

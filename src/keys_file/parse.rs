@@ -1,4 +1,4 @@
-//! From the text of a keys file to its keys.
+//! Parses and validates the text of a keys file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,10 +15,10 @@ use crate::yaml::report::{Position, quoted, suggestion};
 use crate::yaml::scalar::parse_bool;
 use crate::yaml::strict::read_strictly;
 
-/// The tags that the YAML reader has applied.
+/// The standard YAML tags, which the YAML reader has already resolved.
 const CORE_TAGS: [&str; 6] = ["!!str", "!!binary", "!!int", "!!float", "!!bool", "!!null"];
 
-/// One entry of a mapping.
+/// An entry of a YAML mapping, with the position of its name.
 struct NamedNode<'n> {
     name: &'n str,
     position: Position,
@@ -29,24 +29,27 @@ struct KeysParser<'d> {
     directory: Option<&'d Path>,
     tags: ScalarTags,
     file: KeysFile,
-    /// The size of the keys and values so far.
+    /// The total size in bytes of the keys and values parsed so far.
     bytes: usize,
 }
 
-/// Parses a keys file that may include the files below `directory`.
+/// Parses a keys file. Its `!file` tags may only include files below `directory`.
 pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, KeysFileError> {
     let (root, tags) =
         read_strictly(text).map_err(|error| KeysProblem::Syntax(error.cause).at(error.position))?;
     if root.get("format").and(root.get("nodes")).is_some() {
         return Err(KeysProblem::Dump.at(root.position));
     }
+
     let mut parser = KeysParser {
         directory,
         tags,
         file: KeysFile::default(),
         bytes: 0,
     };
-    let (mut prefixes, mut start) = (Vec::new(), Position::line(1));
+    let mut prefixes = Vec::new();
+    let mut keys_position = Position::line(1);
+
     for NamedNode {
         name,
         position,
@@ -62,7 +65,10 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
                 let flag = node.scalar().and_then(parse_bool);
                 parser.file.is_secret = flag.ok_or(KeysProblem::InvalidSecret.at(position))?;
             }
-            "keys" => (prefixes, start) = (parser.list_entries(node)?, position),
+            "keys" => {
+                prefixes = parser.list_entries(node)?;
+                keys_position = position;
+            }
             _ if name.starts_with("x-") => {}
             _ => {
                 let advice = if name.contains('/') {
@@ -78,8 +84,9 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
             }
         }
     }
+
     if prefixes.is_empty() {
-        return Err(KeysProblem::NoPrefixes.at(start));
+        return Err(KeysProblem::NoPrefixes.at(keys_position));
     }
     for entry in &prefixes {
         parser
@@ -87,6 +94,7 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
             .map_err(|problem| problem.at(entry.position))?;
     }
     parser.check_overlaps()?;
+
     for entry in &prefixes {
         parser.add_mapping(entry.name.trim_end_matches('/'), entry.node)?;
     }
@@ -96,17 +104,20 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
     Ok(parser.file)
 }
 
-/// Returns whether a file can name a key: hooks and the v2 API read other keys as different ones.
+/// Returns whether a keys file may contain `key`. Rejects NUL and empty, `.` or `..` components, because hooks and
+/// the v2 API would read such a key as a different key.
 pub(super) fn is_valid_key(key: &str) -> bool {
     let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
     !key.contains('\0') && names.all(|name| !matches!(name, "" | "." | ".."))
 }
 
 impl KeysParser<'_> {
-    /// Returns the entries of a mapping, and then those of `<<` that it does not override.
+    /// Returns the entries of a YAML mapping, followed by the entries merged in with `<<` that it does not override.
     fn list_entries<'n>(&self, mapping: &'n Node) -> Result<Vec<NamedNode<'n>>, KeysFileError> {
-        let (mut entries, mut merged) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
         let mut lines = BTreeMap::new();
+
         for (key, node) in mapping.pairs() {
             let position = key.position;
             let name = self
@@ -119,6 +130,7 @@ impl KeysParser<'_> {
                 }
                 .at(position));
             }
+
             if key.plain() != Some("<<") {
                 entries.push(NamedNode {
                     name,
@@ -127,6 +139,7 @@ impl KeysParser<'_> {
                 });
                 continue;
             }
+
             let sources = if let Value::List(items) = &node.value {
                 items
             } else {
@@ -139,19 +152,22 @@ impl KeysParser<'_> {
                 merged.extend(self.list_entries(source)?);
             }
         }
+
         merged.retain(|entry| lines.insert(entry.name, entry.position.line).is_none());
         entries.append(&mut merged);
         Ok(entries)
     }
 
     fn read_name<'n>(&self, key: &'n Node) -> Result<&'n str, KeysProblem> {
-        // yq writes `!!merge <<`.
-        let name = key
-            .scalar()
-            .filter(|_| matches!(self.find_tag(key), None | Some("!!merge")));
-        let name = name.ok_or(KeysProblem::NameNotText)?;
-        if key.plain().is_some() && (name.trim() != name || name.contains(['\u{200b}', '\u{feff}']))
-        {
+        // Reject custom tags on a name, except for `!!merge`, which yq writes before `<<`.
+        let name = key.scalar().ok_or(KeysProblem::NameNotText)?;
+        if !matches!(self.find_tag(key), None | Some("!!merge")) {
+            return Err(KeysProblem::NameNotText);
+        }
+
+        let has_invisible_character =
+            name.trim() != name || name.contains(['\u{200b}', '\u{feff}']);
+        if key.plain().is_some() && has_invisible_character {
             return Err(KeysProblem::InvisibleInName(name.to_owned()));
         }
         Ok(name)
@@ -170,13 +186,14 @@ impl KeysParser<'_> {
         if !is_valid_key(&name) {
             return Err(KeysProblem::InvalidKey(name));
         }
-        // A mapping that lost its indentation would otherwise take over another directory.
+        // Require a leading slash in v2, so that a nested mapping that lost its indentation cannot take over another directory.
         if !name.starts_with('/') && self.file.api != Some(Api::V3) {
             return Err(KeysProblem::RelativePrefix(name));
         }
         if !entry.node.is_map() {
             return Err(KeysProblem::NotMapping(name));
         }
+
         match self.file.prefixes.insert(name.clone(), entry.position) {
             Some(Position { line, .. }) => Err(KeysProblem::Duplicate { name, line }),
             None => Ok(()),
@@ -189,8 +206,12 @@ impl KeysParser<'_> {
             if let Some((outer, first)) =
                 list_parents(inner).find_map(|above| prefixes.get_key_value(above))
             {
-                let (inner, outer, line) = (inner.clone(), outer.clone(), first.line);
-                return Err(KeysProblem::Overlap { inner, outer, line }.at(*position));
+                let problem = KeysProblem::Overlap {
+                    inner: inner.clone(),
+                    outer: outer.clone(),
+                    line: first.line,
+                };
+                return Err(problem.at(*position));
             }
         }
         Ok(())
@@ -202,8 +223,12 @@ impl KeysParser<'_> {
             let directory = format!("{parent}/");
             let next = keys.range::<String, _>(&directory..).next();
             if let Some((key, below)) = next.filter(|(key, _)| key.starts_with(&directory)) {
-                let (key, parent, line) = (key.clone(), parent.clone(), value.position.line);
-                return Err(KeysProblem::BelowValue { key, parent, line }.at(below.position));
+                let problem = KeysProblem::BelowValue {
+                    key: key.clone(),
+                    parent: parent.clone(),
+                    line: value.position.line,
+                };
+                return Err(problem.at(below.position));
             }
         }
         Ok(())
@@ -224,6 +249,7 @@ impl KeysParser<'_> {
                 self.add_mapping(&key, node)?;
                 continue;
             }
+
             let value = if matches!(node.value, Value::List(_)) {
                 let mut json = String::new();
                 self.write_json(&key, node, &mut json)?;
@@ -245,6 +271,7 @@ impl KeysParser<'_> {
                 line: first.position.line,
             });
         }
+
         self.bytes += name.len() + value.value.len();
         if self.bytes > APPLY_BYTES_MAX {
             return Err(KeysProblem::TooManyBytes);
@@ -252,6 +279,7 @@ impl KeysParser<'_> {
         if self.file.keys.len() == APPLY_KEYS_MAX {
             return Err(KeysProblem::TooManyKeys);
         }
+
         self.file.keys.insert(name, value);
         Ok(())
     }
@@ -276,6 +304,7 @@ impl KeysParser<'_> {
             self.find_tag(node).is_none() && serde_json::from_str::<IgnoredAny>(text).is_ok()
         };
         let separator = |index| if index == 0 { "" } else { "," };
+
         if let Value::List(items) = &node.value {
             json.push('[');
             for (index, item) in items.iter().enumerate() {
@@ -300,7 +329,8 @@ impl KeysParser<'_> {
                 &text.map_err(|problem| problem.at(node.position))?,
             ));
         }
-        // Each item may include a large file.
+
+        // Check the size after every node to bound memory use, because each list item may include a large file.
         if json.len() > APPLY_BYTES_MAX {
             return Err(KeysProblem::TooManyBytes.at(node.position));
         }

@@ -6,11 +6,11 @@ use super::include::IncludeError;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 use crate::yaml::report::Position;
 
-/// A problem with its line.
+/// An error in a keys file, with its line number.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem}")]
 pub(crate) struct KeysFileError {
-    /// The line; none for the whole file.
+    /// The line number, or `None` if the error concerns the whole file.
     pub(crate) line: Option<usize>,
     problem: KeysProblem,
 }

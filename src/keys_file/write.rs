@@ -1,4 +1,4 @@
-//! From keys to the text of a keys file. The library's emitter would put each number in quotes, and has no `!!binary`.
+//! Formats keys as a keys file. The YAML library's emitter is not used, because it quotes every number and lacks `!!binary`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::api::Api;
 use crate::yaml::scalar::is_null;
 use crate::yaml::strict::needs_escape;
 
-/// The reason why keys cannot be written so that `apply` restores them.
+/// The reason why keys cannot be exported as a keys file that `apply` would restore exactly.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UnwritableKeys {
     #[error("a keys file cannot hold the key {0:?}")]
@@ -21,11 +21,11 @@ pub(crate) enum UnwritableKeys {
     Refused(#[from] KeysFileError),
 }
 
-/// Returns the file that makes `prefix` equal to `keys`, which are all below it.
+/// Formats a keys file that owns `prefix` and contains exactly `keys`. All keys must be below `prefix`.
 ///
 /// # Errors
 ///
-/// Reading the file would fail, or give other keys.
+/// Fails if the resulting file could not be read back, or would yield different keys or values.
 pub(crate) fn format_keys_file(
     api: Api,
     prefix: &str,
@@ -33,28 +33,34 @@ pub(crate) fn format_keys_file(
 ) -> Result<String, UnwritableKeys> {
     let mut text = format!("api: {}\nkeys:\n  {}:", api.name(), format_line(prefix));
     text += if keys.is_empty() { " {}\n" } else { "\n" };
+
     let unwritable = |key| UnwritableKeys::Key(String::from_utf8_lossy(key).into_owned());
-    let mut open = Vec::new();
+    let mut previous_parents = Vec::new();
     for (key, value) in keys {
         let path = str::from_utf8(key).ok().filter(|key| is_valid_key(key));
         let path = path.ok_or_else(|| unwritable(key))?;
-        let (mut parents, mut start) = (Vec::new(), prefix.len() + 1);
+
+        let mut parents = Vec::new();
+        let mut start = prefix.len() + 1;
         for (end, _) in path.match_indices('/') {
-            // In v3 a parent can have a value, and then its name is taken.
+            // Do not nest below a parent that has a value (possible in v3), because a YAML name cannot hold both a value
+            // and a mapping.
             if end > start && !keys.contains_key(&key[..end]) {
                 parents.push(&path[start..end]);
                 start = end + 1;
             }
         }
+
         let indent = |depth: usize| "  ".repeat(depth + 2);
         let shared = parents
             .iter()
-            .zip(&open)
+            .zip(&previous_parents)
             .take_while(|(new, old)| new == old)
             .count();
         for (depth, name) in parents.iter().enumerate().skip(shared) {
             text += &format!("{}{}:\n", indent(depth), format_line(name));
         }
+
         let value = format_value(value, &indent(parents.len() + 1));
         text += &format!(
             "{}{}: {value}\n",
@@ -64,31 +70,35 @@ pub(crate) fn format_keys_file(
         if text.len() as u64 > SIZE_MAX {
             return Err(UnwritableKeys::TooLarge);
         }
-        open = parents;
+        previous_parents = parents;
     }
+
+    // Parse the result again, to guarantee that `apply` restores exactly these keys and values.
     let mut read_back = parse(&text, None)?.keys.into_iter();
     for (key, value) in keys {
-        if !read_back
+        let is_preserved = read_back
             .next()
-            .is_some_and(|(name, read)| name.as_bytes() == key && read.value == *value)
-        {
+            .is_some_and(|(name, read)| name.as_bytes() == key && read.value == *value);
+        if !is_preserved {
             return Err(unwritable(key));
         }
     }
     Ok(text)
 }
 
-/// Formats a value, as a block if it has several lines.
+/// Formats a value as YAML. Uses `!!binary` for invalid UTF-8, and a block scalar for multi-line text where that is lossless.
 fn format_value(value: &[u8], indent: &str) -> String {
     let Ok(text) = str::from_utf8(value) else {
         return format!("!!binary {}", BASE64_STANDARD.encode(value));
     };
+
     let (head, body) = text
         .strip_suffix('\n')
         .map_or(("|-", text), |body| ("|", body));
     if !body.contains('\n') || body.trim() != body || body.contains(needs_escape) {
         return format_line(text);
     }
+
     let lines = body
         .split('\n')
         .flat_map(|line| ["\n", if line.is_empty() { "" } else { indent }, line]);
@@ -107,9 +117,11 @@ fn format_line(text: &str) -> String {
     if is_plain {
         return text.to_owned();
     }
+
     if !text.contains(|c| needs_escape(c) || "'\n\t".contains(c)) {
         return format!("'{text}'");
     }
+
     let mut quoted = String::from('"');
     for letter in text.chars() {
         match letter {

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-/// A user.
+/// A user's entry in `/etc/passwd`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
     /// The user id.
     pub uid: u32,
     /// The id of the primary group.
     pub gid: u32,
-    /// Its home directory.
+    /// The path of the user's home directory.
     pub home: String,
 }
 
-/// All users and groups.
+/// The users, groups and password hashes of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
     users: BTreeMap<String, Account>,
@@ -24,23 +24,23 @@ pub struct Accounts {
 /// The owner of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The user; `None` to keep it.
+    /// The owning user, or `None` to leave the user unchanged.
     pub user: Option<Id>,
-    /// The group; `None` to keep it.
+    /// The owning group, or `None` to leave the group unchanged.
     pub group: Option<Id>,
 }
 
-/// A user or group.
+/// A reference to a user or group, by ID or by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Id {
-    /// By number.
+    /// A numeric UID or GID.
     Number(u32),
-    /// By name.
+    /// A user or group name, to be looked up on the host.
     Name(String),
 }
 
 impl Accounts {
-    /// The accounts in the texts of the three files. Malformed lines are skipped.
+    /// Parses the contents of `/etc/passwd`, `/etc/group` and `/etc/shadow`. Malformed lines are skipped.
     pub fn parse(passwd: &str, group: &str, shadow: &str) -> Self {
         let mut accounts = Self::default();
         for line in passwd.lines() {
@@ -55,6 +55,7 @@ impl Accounts {
                     .insert(String::from(*name), Account { uid, gid, home });
             }
         }
+
         for line in group.lines() {
             let fields: Vec<&str> = line.split(':').collect();
             if let [name, _, gid, ..] = fields.as_slice()
@@ -63,6 +64,7 @@ impl Accounts {
                 accounts.groups.insert(String::from(*name), gid);
             }
         }
+
         for line in shadow.lines() {
             if let Some((name, rest)) = line.split_once(':') {
                 let hash = rest.split(':').next().unwrap_or_default();
@@ -71,37 +73,40 @@ impl Accounts {
                     .insert(String::from(name), String::from(hash));
             }
         }
+
         accounts
     }
 
-    /// A user by name.
+    /// Looks up a user by login name.
     pub fn user(&self, name: &str) -> Option<&Account> {
         self.users.get(name)
     }
 
-    /// Whether a group exists.
+    /// Returns whether a group with this name exists.
     pub fn has_group(&self, name: &str) -> bool {
         self.groups.contains_key(name)
     }
 
-    /// Whether a group exists, by name or by number as useradd(8) accepts it.
+    /// Returns whether a group with this name or GID exists; useradd(8) accepts both.
     pub fn has_group_or_number(&self, group: &str) -> bool {
         let number = group.parse::<u32>().ok();
         self.has_group(group)
             || number.is_some_and(|number| self.groups.values().any(|gid| *gid == number))
     }
 
-    /// Whether the accounts of the host are known at all.
+    /// Returns whether any users were loaded. With `--validate`, for example, none are.
     pub fn are_known(&self) -> bool {
         !self.users.is_empty()
     }
 
-    /// Whether this is the current password hash of a user.
+    /// Returns whether `hash` is the current password hash of the user `name`.
     pub fn has_password(&self, name: &str, hash: &str) -> bool {
-        self.passwords.get(name).is_some_and(|one| one == hash)
+        self.passwords
+            .get(name)
+            .is_some_and(|current| current == hash)
     }
 
-    /// The ids of an owner, each `None` if it is kept; `None` altogether if a name is unknown.
+    /// Resolves `owner` to a UID and a GID, each `None` if not specified. Returns `None` if a name is unknown.
     pub fn ids(&self, owner: &Owner) -> Option<(Option<u32>, Option<u32>)> {
         let user = match &owner.user {
             None => None,
@@ -118,22 +123,22 @@ impl Accounts {
 }
 
 impl Owner {
-    /// `user`, `user:group` or `:group`.
+    /// Parses `user`, `user:group` or `:group`.
     pub fn parse(text: &str) -> Option<Self> {
         let (user, group) = text.split_once(':').unwrap_or((text, ""));
-        if text.contains(char::is_whitespace)
-            || group.contains(':')
-            || user.is_empty() && group.is_empty()
-        {
+        let is_malformed = text.contains(char::is_whitespace) || group.contains(':');
+        let is_empty = user.is_empty() && group.is_empty();
+        if is_malformed || is_empty {
             return None;
         }
+
         Some(Self {
             user: Id::parse(user),
             group: Id::parse(group),
         })
     }
 
-    /// The owner as chown(1) accepts it.
+    /// Formats the owner in the syntax of chown(1).
     pub fn to_text(&self) -> String {
         let part = |id: &Option<Id>| match id {
             None => String::new(),

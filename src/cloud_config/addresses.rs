@@ -3,21 +3,21 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-/// The kind of an address.
+/// The scope (private or public) and IP family of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `$private_ipv4`
+    /// The address that replaces `$private_ipv4`.
     PrivateIpv4,
-    /// `$public_ipv4`
+    /// The address that replaces `$public_ipv4`.
     PublicIpv4,
-    /// `$private_ipv6`
+    /// The address that replaces `$private_ipv6`.
     PrivateIpv6,
-    /// `$public_ipv6`
+    /// The address that replaces `$public_ipv6`.
     PublicIpv6,
 }
 
 impl Kind {
-    /// All kinds.
+    /// Every address kind, in declaration order.
     pub const ALL: [Self; 4] = [
         Self::PrivateIpv4,
         Self::PublicIpv4,
@@ -25,7 +25,7 @@ impl Kind {
         Self::PublicIpv6,
     ];
 
-    /// The name of its variable in a document, without the dollar.
+    /// Returns the name of the cloud-config variable for this address, without the `$`.
     pub fn name(self) -> &'static str {
         match self {
             Self::PrivateIpv4 => "private_ipv4",
@@ -35,7 +35,7 @@ impl Kind {
         }
     }
 
-    /// The environment variable that sets it.
+    /// Returns the name of the environment variable that sets this address.
     pub fn variable(self) -> &'static str {
         match self {
             Self::PrivateIpv4 => "COREOS_PRIVATE_IPV4",
@@ -60,13 +60,13 @@ impl Kind {
     }
 }
 
-/// The known addresses.
+/// The known addresses of a host, at most one for each [`Kind`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     known: [Option<IpAddr>; 4],
 }
 
-/// The error for a text that is not an address of its kind.
+/// The error for a value that is not an IP address of the expected family.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is {text:?}, expected an {} address", .kind.variable(), .kind.family())]
 pub struct InvalidAddress {
@@ -75,12 +75,12 @@ pub struct InvalidAddress {
 }
 
 impl Addresses {
-    /// The address of a kind, if it is known.
+    /// Returns the address of the given kind, if it is known.
     pub fn get(&self, kind: Kind) -> Option<IpAddr> {
         self.known[kind as usize]
     }
 
-    /// Sets the address of a kind from a text; an empty text leaves it as it is.
+    /// Parses `text` and stores it as the address of `kind`. Empty text changes nothing.
     ///
     /// # Errors
     ///
@@ -90,6 +90,7 @@ impl Addresses {
         if text.is_empty() {
             return Ok(());
         }
+
         match text.parse::<IpAddr>() {
             Ok(address) if kind.matches(address) => {
                 self.known[kind as usize] = Some(address);
@@ -102,16 +103,16 @@ impl Addresses {
         }
     }
 
-    /// These addresses, and those of `others` that are unknown here.
+    /// Fills in the missing addresses from `others`.
     #[must_use]
     pub fn or(mut self, others: Self) -> Self {
-        for (own, other) in self.known.iter_mut().zip(others.known) {
-            *own = own.or(other);
+        for (address, fallback) in self.known.iter_mut().zip(others.known) {
+            *address = address.or(fallback);
         }
         self
     }
 
-    /// The addresses set by environment variables, and an error for each variable that is not an address.
+    /// Reads the addresses from environment variables. Also returns an error for each invalid value.
     pub fn from_variables<'v>(
         lookup: impl Fn(&'static str) -> Option<std::borrow::Cow<'v, str>>,
     ) -> (Self, Vec<InvalidAddress>) {
@@ -124,7 +125,7 @@ impl Addresses {
         (addresses, bad)
     }
 
-    /// The first private and the first public address of each family.
+    /// Picks the first private and the first public address of each family.
     pub fn from_list(addresses: impl IntoIterator<Item = IpAddr>) -> Self {
         let mut found = Self::default();
         for address in addresses {
@@ -137,7 +138,7 @@ impl Addresses {
     }
 }
 
-/// The kind of an interface's address; `None` for loopback, link-local, unspecified and multicast addresses.
+/// Classifies an address. Returns `None` for loopback, link-local, unspecified and IPv6 multicast addresses.
 pub(super) fn kind(address: IpAddr) -> Option<Kind> {
     match address {
         IpAddr::V4(v4) if v4.is_loopback() || v4.is_link_local() || v4.is_unspecified() => None,
@@ -150,7 +151,7 @@ pub(super) fn kind(address: IpAddr) -> Option<Kind> {
     }
 }
 
-/// Whether an address is in 100.64.0.0/10, the shared address space of carrier-grade NAT (RFC 6598).
+/// Returns whether an address is in 100.64.0.0/10, the shared address space of carrier-grade NAT (RFC 6598).
 pub(super) fn is_shared(address: Ipv4Addr) -> bool {
     let [first, second, ..] = address.octets();
     first == 100 && second & 0xc0 == 64

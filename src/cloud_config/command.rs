@@ -27,7 +27,7 @@ use crate::host::systemd::PACKAGED_UNIT;
 /// The exit status if the document was rejected, or a step failed before the options of etcd were written.
 const REJECTED: u8 = 1;
 
-/// The exit status if the document was applied, except for what is named. It does not keep etcd from starting.
+/// The exit status if the document was only partly applied. This status does not prevent etcd from starting.
 const INCOMPLETE: u8 = 3;
 
 /// The exit status of a wrong command line.
@@ -62,6 +62,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(arguments) => arguments,
         Err(error) => return fail(&error.to_string(), USAGE),
     };
+
     match command.try_get_matches_from(arguments) {
         Ok(matches) => match Options::new(&matches) {
             Ok(options) => options.run(),
@@ -72,7 +73,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
                 error.kind(),
                 ErrorKind::DisplayHelp | ErrorKind::DisplayVersion
             );
-            // The reader may have closed the pipe.
+            // Ignore print errors, because the reader may have closed the pipe.
             let _ = error.print();
             if is_help {
                 ExitCode::SUCCESS
@@ -88,7 +89,7 @@ fn fail(message: &str, status: u8) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// The definition of the command line.
+/// Builds the command-line definition of `etcd-cloudinit`.
 pub fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("etcd-cloudinit")
@@ -147,7 +148,7 @@ pub fn command() -> Command {
         ])
 }
 
-/// The arguments that select the source of the document, of which exactly one is required.
+/// Returns the arguments that select the source of the document, of which exactly one is required.
 fn source_arguments() -> [Arg; 7] {
     let source = |name: &'static str| {
         Arg::new(name)
@@ -211,11 +212,13 @@ impl Options {
         } else {
             Source::ProcCmdline
         };
+
         let sections = match matches.get_many::<String>("sections") {
             Some(names) => Sections::from_names(names.map(String::as_str))
                 .map_err(|error| format!("--sections: {error}"))?,
             None => Sections::default(),
         };
+
         let root = match matches.get_one::<PathBuf>("root") {
             Some(root) if !root.is_dir() => {
                 return Err(format!("--root: {} is not a directory", root.display()));
@@ -224,7 +227,7 @@ impl Options {
             None => PathBuf::from("/"),
         };
 
-        // A join finds the addresses as a boot does. It stores those from the caller's environment, which a boot would lack.
+        // With --join, save addresses given in the caller's environment, because later boots will not have those variables.
         let is_join = matches.contains_id("join");
         let write_environment =
             matches.get_flag("write-environment") || is_join && has_unstored_addresses(&root);
@@ -256,6 +259,7 @@ impl Options {
             ));
             return ExitCode::SUCCESS;
         };
+
         let mut out = std::io::stdout();
         let mut report = Report::default();
         let mut host = Host::new(&self.root, self.dry_run, &mut out);
@@ -264,8 +268,9 @@ impl Options {
         {
             return fail(&error.to_string(), REJECTED);
         }
+
         let context = self.context(&host, &loaded, &mut report);
-        let read_file = |path: &str| (!self.validate).then(|| host.text(path)).flatten();
+        let read_file = |path: &str| if self.validate { None } else { host.text(path) };
         let prepared = prepare_with(bytes, &context, &read_file, &mut report);
         if self.validate {
             return self.print(&loaded.name, &report);
@@ -296,7 +301,7 @@ impl Options {
         }
     }
 
-    /// Applies and keeps a document, and starts etcd without waiting for its cluster.
+    /// Applies a document, saves it for later boots, and starts etcd without waiting for the cluster.
     fn join(
         &self,
         host: &mut Host<'_>,
@@ -310,6 +315,7 @@ impl Options {
                 REJECTED,
             )
         };
+
         let Outcome::Plan(mut plan) = prepared.outcome else {
             return refuse(join::Refusal::NoOptions);
         };
@@ -335,7 +341,7 @@ impl Options {
     }
 
     fn context(&self, host: &Host<'_>, loaded: &Loaded, report: &mut Report) -> Context {
-        // The document may be for another host, so its state is not checked.
+        // Validate against example values, because the document may be meant for another host.
         if self.validate {
             return Context {
                 sections: self.sections.clone(),
@@ -350,6 +356,7 @@ impl Options {
                 ..Context::default()
             };
         }
+
         Context {
             sections: self.sections.clone(),
             ssh_user: self.ssh_user.clone(),
@@ -374,6 +381,7 @@ impl Options {
         } else {
             report.to_text(name)
         };
+
         let printed = std::io::stdout().write_all(text.as_bytes());
         if report.is_clean() && printed.is_ok() {
             ExitCode::SUCCESS
@@ -391,7 +399,7 @@ fn to_exit_code(applied: Result<(), Error>) -> ExitCode {
     }
 }
 
-/// Returns whether the caller has set an address variable that a login has not inherited from `/etc/environment`.
+/// Returns whether the process has an address variable that is missing or different in `/etc/environment`.
 fn has_unstored_addresses(root: &Path) -> bool {
     let text = std::fs::read_to_string(root.join(ENVIRONMENT.trim_start_matches('/')));
     let stored = crate::util::environment_file::parse(&text.unwrap_or_default());
@@ -411,7 +419,7 @@ fn export_addresses(host: &mut Host<'_>, addresses: &Addresses) {
     }
 }
 
-/// Addresses reserved for documentation (RFC 5737, RFC 3849).
+/// Returns placeholder addresses from the ranges reserved for documentation (RFC 5737, RFC 3849).
 fn example_addresses() -> Addresses {
     let mut addresses = Addresses::default();
     for (kind, text) in

@@ -1,4 +1,6 @@
-//! The document that user-data embeds in `write_files`, since the schema of cloud-init has no `coreos` section; pure.
+//! Reads a cloud-config that is embedded in the `write_files` section of user-data. This module does no I/O.
+//!
+//! Users embed the document because cloud-init's schema does not allow a `coreos` section.
 
 use super::addresses::Addresses;
 use super::document::secured_files::list_items;
@@ -21,15 +23,16 @@ const KEYS: &[&str] = &[
     "source",
 ];
 
-/// An embedded document.
+/// A cloud-config extracted from the `write_files` section of user-data.
 pub(super) struct Embedded {
-    /// The file as cloud-init writes it.
+    /// The decoded content, exactly as cloud-init writes it to disk.
     pub(super) content: Vec<u8>,
     /// Whether the user-data has a top-level `coreos` section too.
     pub(super) has_rival: bool,
 }
 
-/// Moves the `coreos` section of the embedded document to the top level of `outer`, the substituted nodes of `text`.
+/// Copies the `coreos` section of the embedded document to the top level of `outer`.
+/// `outer` is the YAML tree of `text` after address substitution.
 pub(super) fn lift(
     outer: &mut Node,
     text: &str,
@@ -45,6 +48,7 @@ pub(super) fn lift(
     if !sections.has_top("coreos") {
         return;
     }
+
     match (item, outer.get("coreos")) {
         (None, Some(_)) => {}
         (None, None) => report_misplaced(&written, &list_items(&written), report),
@@ -88,7 +92,7 @@ fn find_item(document: &Node) -> Option<&Node> {
 
 fn has_path(item: &Node) -> bool {
     let path = item.get("path").and_then(Node::scalar).map(paths::clean);
-    // systemd also reads /run/credstore.
+    // Accept /run/credstore too, because systemd also loads credentials from there.
     path.is_some_and(|path| path.replacen("/run/", "/etc/", 1) == DOCUMENT)
 }
 
@@ -100,11 +104,12 @@ fn decode(item: &Node) -> Vec<u8> {
     check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
 }
 
-/// Puts the item back as it was written: its addresses are replaced at each boot, when the file is read.
+/// Undoes address substitution in the embedded document, because its variables must be substituted anew at each boot.
 fn restore_variables(outer: &mut Node, written: &Node) {
     let Value::Map(pairs) = &mut outer.value else {
         return;
     };
+
     for (_, section) in pairs {
         if let Value::List(items) = &mut section.value {
             for item in items.iter_mut().filter(|item| has_path(item)) {
@@ -114,7 +119,8 @@ fn restore_variables(outer: &mut Node, written: &Node) {
     }
 }
 
-/// Reports an embedded document that a typo keeps from its file. Without it, the host would start an open cluster of its own.
+/// Reports an embedded document that would not be written to [`DOCUMENT`], for example because of a typo.
+/// Without its document, the host would start an unsecured cluster of its own.
 fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     if let Value::List(children) = &node.value {
         children
@@ -124,12 +130,14 @@ fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     for (_, child) in node.pairs() {
         report_misplaced(child, items, report);
     }
+
     let content = decode(node);
     let is_document = form::is_cloud_config(&content) && has_section(&content);
     let has_name = |(_, value): &(Node, Node)| value.scalar() == Some(DOCUMENT);
     if !is_document && !node.pairs().iter().any(has_name) {
         return;
     }
+
     let is_item =
         items.iter().any(|item| std::ptr::eq(*item, node)) && node.find_duplicate().is_none();
     let path = to_entry(node)
@@ -141,6 +149,7 @@ fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
         );
         return report.error(node.position.without_column(), message);
     };
+
     let message = format!(
         "the coreos section in {} is not applied; expected path: {DOCUMENT}",
         quoted(&path.value)
@@ -148,12 +157,12 @@ fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     if path.value.contains("credstore") || path.value.contains("etcd.cloud-config") {
         report.error(path.position, message);
     } else {
-        // It may be the user-data of other hosts.
+        // Add only a note, because the file may be user-data for other hosts.
         report.note(path.position, message);
     }
 }
 
-/// Checks the item, and reads its content into nodes that have their positions in `outer`.
+/// Validates the `write_files` item and parses its embedded document. Node positions refer to the enclosing text `outer`.
 fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Report) -> Option<Node> {
     let entry = to_entry(item);
     for key in item
@@ -167,14 +176,17 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
         );
         report.error(key.position.without_column(), message);
     }
+
     let mode = entry.permissions.as_ref();
-    // cloud-init prints an unquoted 0600 or 0400 in decimal when it merges user-data.
-    if !mode.is_some_and(|mode| {
+    // Accept 384 and 256, because cloud-init prints an unquoted 0600 or 0400 in decimal when it merges user-data.
+    let is_private = mode.is_some_and(|mode| {
         mode.value.ends_with("00") || ["384", "256"].contains(&mode.value.as_str())
-    }) {
+    });
+    if !is_private {
         let message = format!("{DOCUMENT} may hold secrets; set permissions: \"0600\"");
         report.warning(mode.map_or(entry.position, |mode| mode.position), message);
     }
+
     let start = item
         .get("content")
         .unwrap_or(item)
@@ -187,6 +199,7 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
         );
         return report.reject(start, message);
     };
+
     let node = if let Some(aligned) = align(&text, outer, start.line) {
         substitute::read_nodes(&aligned, addresses, report)?
     } else {
@@ -199,13 +212,15 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
         move_to(&mut node, start);
         node
     };
+
     if node.get("coreos").is_none() {
         report.error(start, format!("{DOCUMENT} has no coreos section"));
     }
     Some(node)
 }
 
-/// Pads a literal block to the lines and columns that it has below line `start` of `outer`. Returns none for other scalars.
+/// Pads `block` so that its lines and columns match its position after line `start` of `outer`.
+/// Returns `None` if it is not written there as a YAML literal block.
 fn align(block: &str, outer: &str, start: usize) -> Option<String> {
     let mut indent = outer
         .lines()
@@ -214,7 +229,8 @@ fn align(block: &str, outer: &str, start: usize) -> Option<String> {
     if !indent.trim().is_empty() {
         return None;
     }
-    // A document marker must stay in the first column.
+
+    // Do not indent a block with YAML document markers, because they are valid only in the first column.
     if block.contains("\n---") || block.contains("\n...") {
         indent = "";
     }
@@ -234,13 +250,14 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Returns `coreos` and the unknown keys, which are then checked like those of any document.
+/// Returns the `coreos` section and any unknown keys, for later validation. Warns about every key other than `coreos`.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {
         let Some(name) = key.scalar().filter(|name| *name != "coreos") else {
             return true;
         };
+
         let message = format!(
             "{} is ignored: only coreos is applied from {DOCUMENT}",
             quoted(name)

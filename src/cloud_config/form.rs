@@ -1,4 +1,4 @@
-//! The form of a document: gzip or text, and the kind that its first line names.
+//! Decompresses a document if necessary, and detects its format from the first line.
 
 use std::io::Read;
 
@@ -12,10 +12,10 @@ pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// The first line of a cloud-config; trailing white space is ignored.
 const HEADER: &str = "#cloud-config";
 
-/// The form of a document.
+/// The detected format of a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// A cloud-config, with its first line.
+    /// The text of a cloud-config, including the `#cloud-config` line.
     CloudConfig(String),
     /// An empty document, which is not an error.
     Empty,
@@ -24,15 +24,15 @@ pub enum Form {
 /// An error in decompressing gzip.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GunzipError {
-    /// It is damaged or cut short.
+    /// The gzip data is corrupt or truncated.
     #[error("not valid gzip: {0}")]
     Invalid(std::io::Error),
-    /// Decompressed, it has more than this many bytes.
+    /// The decompressed data exceeds the given limit in bytes.
     #[error("larger than {0} bytes decompressed")]
     TooLarge(usize),
 }
 
-/// The form of a document; `None`, with an error in the report, if it is none of [`Form`].
+/// Detects the format of a document. Reports an error and returns `None` if the format is not supported.
 pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
     let content = if is_gzip(bytes) {
         match gunzip(bytes, DOCUMENT_BYTES_MAX) {
@@ -49,6 +49,7 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
         let message = format!("the document is larger than {DOCUMENT_BYTES_MAX} bytes");
         return report.reject(Position::default(), message);
     }
+
     let text = match String::from_utf8(content) {
         Ok(text) => text,
         Err(error) => {
@@ -61,10 +62,12 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
     if text.is_empty() {
         return Some(Form::Empty);
     }
+
     let first = text.lines().next().unwrap_or_default();
     if first.trim_end() == HEADER {
         return Some(Form::CloudConfig(text));
     }
+
     let message = match first {
         _ if is_ignition(&text) => {
             "Ignition configurations are not supported; write the options of etcd as a cloud-config"
@@ -90,10 +93,10 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
     report.reject(Position::line(1), message)
 }
 
-/// Whether the first line is that of a cloud-config, valid or not.
+/// Returns whether the document starts with the `#cloud-config` line, without validating the rest.
 pub(super) fn is_cloud_config(bytes: &[u8]) -> bool {
     let content = if is_gzip(bytes) {
-        // `detect` reports the error.
+        // Count invalid gzip as a cloud-config, so that `detect` reports the error later.
         match gunzip(bytes, DOCUMENT_BYTES_MAX) {
             Ok(content) => content,
             Err(_) => return true,
@@ -101,6 +104,7 @@ pub(super) fn is_cloud_config(bytes: &[u8]) -> bool {
     } else {
         bytes.to_vec()
     };
+
     let first = content.split(|byte| *byte == b'\n').next();
     first.is_some_and(|line| line.trim_ascii_end() == HEADER.as_bytes())
 }
@@ -113,6 +117,7 @@ fn is_ignition(text: &str) -> bool {
     let Ok(config) = serde_json::from_str::<serde_json::Value>(text) else {
         return false;
     };
+
     config
         .get("ignitionVersion")
         .is_some_and(|version| version.is_u64())
@@ -136,6 +141,7 @@ pub(super) fn gunzip(bytes: &[u8], bytes_max: usize) -> Result<Vec<u8>, GunzipEr
         .take(limit)
         .read_to_end(&mut content)
         .map_err(GunzipError::Invalid)?;
+
     if content.len() > bytes_max {
         Err(GunzipError::TooLarge(bytes_max))
     } else {

@@ -12,8 +12,8 @@ use super::report::{Position, Report};
 use super::sources::{Loaded, metadata};
 use crate::host::stderr;
 
-/// The comment above each exported line. Such lines are not a source: they may be those of an earlier boot, or of the
-/// host that an image was made from.
+/// The comment that marks each line exported to `/etc/environment`. Addresses are never read from marked lines, because
+/// they may come from an earlier boot or from the host on which the image was built.
 const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
 /// Chooses each address from the first source that has it, and logs it with its origin. The interfaces are a source
@@ -37,13 +37,16 @@ pub(super) fn choose(
         }
         chosen = chosen.or(addresses);
     };
+
     if !loaded.shared {
         offer(loaded.addresses, "the config drive");
     }
+
     let variables = Addresses::from_variables(|name| std::env::var(name).ok().map(Cow::Owned));
     offer(note_invalid(variables, report), "the environment");
     let file = without_exported(&host.text(ENVIRONMENT).unwrap_or_default());
     offer(note_invalid(parse_environment(&file), report), ENVIRONMENT);
+
     let instance = metadata::read_instance_data(root)
         .inspect_err(|error| report.note(Position::default(), error.to_string()))
         .unwrap_or_default();
@@ -57,29 +60,31 @@ pub(super) fn choose(
             path,
         );
     }
+
     if detect {
         let anchor = metadata::find_anchor(&instance);
-        for one in interfaces::rank(&interfaces::list()) {
-            if Some(one.address) != anchor {
+        for candidate in interfaces::rank(&interfaces::list()) {
+            if Some(candidate.address) != anchor {
                 offer(
-                    Addresses::from_list([one.address]),
-                    &format!("the interface {}", one.interface),
+                    Addresses::from_list([candidate.address]),
+                    &format!("the interface {}", candidate.interface),
                 );
             }
         }
     }
+
     if instance["v1"]["platform"] == "gce" && chosen.get(Kind::PublicIpv4).is_none() {
         report.note(Position::default(), "cloud-init stores no addresses on GCE; $public_ipv4 needs Afterburn or COREOS_PUBLIC_IPV4");
     }
     chosen
 }
 
-/// Returns the text of `/etc/environment` with the addresses that the operator's own lines do not set.
+/// Returns the `/etc/environment` content `text` with `addresses` exported, except those that the operator has already set.
 pub(super) fn export(text: &str, addresses: &Addresses) -> String {
     let mut text = without_exported(text);
-    let own = merge_environment("", &parse_environment(&text).0);
+    let operator_lines = merge_environment("", &parse_environment(&text).0);
     for line in merge_environment("", addresses).lines() {
-        if !own.lines().any(|own| own == line) {
+        if !operator_lines.lines().any(|existing| existing == line) {
             text.extend([EXPORTED, "\n", line, "\n"]);
         }
     }
@@ -110,7 +115,7 @@ fn parse_environment(text: &str) -> (Addresses, Vec<InvalidAddress>) {
     })
 }
 
-/// Reports the variables that are not an address as notes: a document that refers to one is rejected.
+/// Returns the valid addresses and adds a note for each invalid value. A document that needs a missing address fails later.
 fn note_invalid(parsed: (Addresses, Vec<InvalidAddress>), report: &mut Report) -> Addresses {
     let (addresses, errors) = parsed;
     for error in errors {

@@ -26,18 +26,19 @@ pub(super) struct InterfaceAddress {
 
 /// Returns the addresses of the interfaces, the best of each kind first. Empty if the kernel cannot list them.
 pub fn list_addresses() -> Vec<IpAddr> {
-    rank(&list()).iter().map(|one| one.address).collect()
+    rank(&list()).iter().map(|entry| entry.address).collect()
 }
 
 /// Lists the addresses by the metric of their interface's default route, then in the kernel's order.
 pub(super) fn list() -> Vec<InterfaceAddress> {
     let table = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let routed = default_routes(&table("/proc/net/route"), &table("/proc/net/ipv6_route"));
+
     let addresses = getifaddrs().into_iter().flatten().filter_map(|entry| {
         let address = entry.address?;
         let v4 = || Some(IpAddr::V4(address.as_sockaddr_in()?.ip()));
         let v6 = || Some(IpAddr::V6(address.as_sockaddr_in6()?.ip()));
-        // eth0:1 is the label of an address of eth0.
+        // Strip the alias suffix, because an address labelled eth0:1 belongs to eth0.
         let interface = entry.interface_name.split(':').next()?.to_owned();
         Some(InterfaceAddress {
             address: v4().or_else(v6)?,
@@ -47,47 +48,51 @@ pub(super) fn list() -> Vec<InterfaceAddress> {
             interface,
         })
     });
+
     let mut addresses: Vec<_> = addresses
-        .filter(|one| one.has_default_route || !is_internal(&one.interface))
+        .filter(|entry| entry.has_default_route || !is_internal(&entry.interface))
         .collect();
-    addresses.sort_by_key(|one| {
+    addresses.sort_by_key(|entry| {
         routed
             .iter()
-            .position(|name| *name == one.interface)
+            .position(|name| *name == entry.interface)
             .unwrap_or(routed.len())
     });
     addresses
 }
 
 fn is_internal(interface: &str) -> bool {
-    // Docker names the bridge of a user's network after its id.
+    // Also match `br-` with 12 hex digits, which is how Docker names the bridges of user-defined networks.
     let is_id = |id: &str| id.len() == 12 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
     INTERNAL.iter().any(|prefix| interface.starts_with(prefix))
         || interface.strip_prefix("br-").is_some_and(is_id)
 }
 
-/// Orders addresses, the best of each kind first. A private address on the interface to the internet, such as
-/// DigitalOcean's anchor address, comes after that of a private network.
+/// Sorts addresses by preference. A private address on an internet-facing interface, such as DigitalOcean's anchor
+/// address, ranks below an address on a private network.
 pub(super) fn rank(addresses: &[InterfaceAddress]) -> Vec<&InterfaceAddress> {
     let is_public = |address| matches!(kind(address), Some(Kind::PublicIpv4 | Kind::PublicIpv6));
     let is_uplink =
         |address| is_public(address) || matches!(address, IpAddr::V4(v4) if is_shared(v4));
+
     let mut ranked: Vec<_> = addresses.iter().collect();
-    ranked.sort_by_key(|one| {
-        let is_virtual = !one.is_physical && !one.has_default_route;
+    ranked.sort_by_key(|entry| {
+        let is_virtual = !entry.is_physical && !entry.has_default_route;
         let is_on_uplink = addresses.iter().any(|other| {
-            other.interface == one.interface
-                && other.address.is_ipv4() == one.address.is_ipv4()
+            other.interface == entry.interface
+                && other.address.is_ipv4() == entry.address.is_ipv4()
                 && is_uplink(other.address)
         });
-        (is_virtual, is_on_uplink, !one.has_default_route)
+        (is_virtual, is_on_uplink, !entry.has_default_route)
     });
     ranked
 }
 
-/// The interfaces of the default routes by metric, those of IPv4 first. The columns are described in proc(5):
-/// for IPv4 interface, destination, metric in the 7th and mask in the 8th; for IPv6 destination, its prefix
-/// length, metric in the 6th and interface in the last.
+/// Returns the interfaces that have a default route: IPv4 before IPv6, then by metric.
+///
+/// These columns of the proc(5) tables are used:
+/// - IPv4: interface (1), destination (2), metric (7) and mask (8).
+/// - IPv6: destination (1), prefix length (2), metric (6) and interface (last).
 fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
     let mut found: Vec<(u8, u32, &str)> = Vec::new();
     for line in v4_table.lines() {
@@ -96,6 +101,7 @@ fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
             found.push((4, metric.parse().unwrap_or(u32::MAX), interface));
         }
     }
+
     for line in v6_table.lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
         if let [destination, "00", _, _, _, metric, .., interface] = columns[..]
@@ -106,6 +112,7 @@ fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
             found.push((6, metric, interface));
         }
     }
+
     found.sort_by_key(|(family, metric, _)| (*family, *metric));
     found
         .into_iter()

@@ -1,18 +1,20 @@
-//! Finds security settings after the first YAML document of a text, which is the only one that is applied.
+//! Finds security settings that would be ignored because only the first YAML document of a file is applied.
 
 use crate::config::sources::protection;
 use crate::util::user_file::strip_comment;
 use crate::yaml::report::{Position, Report};
 
-/// Reports each such setting. It reads lines, since a stray `---` rarely leaves valid YAML below it.
+/// Reports security settings after the first YAML document. Scans lines, because a stray `---` rarely leaves valid YAML.
 pub(super) fn check(text: &str, report: &mut Report) {
     let lines = text.lines().map(strip_comment).zip(1_usize..);
     let later = lines
         .filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('%'))
-        // The first document may begin with a marker.
+        // Skip the first line, because a `---` there starts the first document.
         .skip(1)
         .skip_while(|(line, _)| !is_marker(line));
-    let (mut top, mut is_foreign) = (usize::MAX, false);
+
+    let mut top = usize::MAX;
+    let mut is_foreign = false;
     for (line, number) in later {
         let indent = line.len() - line.trim_start().len();
         let is_top = indent <= top;
@@ -21,11 +23,13 @@ pub(super) fn check(text: &str, report: &mut Report) {
         } else {
             top.min(indent)
         };
-        // The sections of other tools have keys such as `tls` too.
-        is_foreign = (is_top || is_foreign)
-            && !["coreos:", "etcd:", "etcd2:"]
-                .iter()
-                .any(|key| line.contains(key));
+
+        // Track whether the line is in another tool's section, where keys such as `tls` must not be reported.
+        let starts_etcd_section = ["coreos:", "etcd:", "etcd2:"]
+            .iter()
+            .any(|key| line.contains(key));
+        is_foreign = (is_top || is_foreign) && !starts_etcd_section;
+
         let key = protection::find_key(line)
             .filter(|key| !is_foreign || is_top && line.trim_start().starts_with(*key));
         if key.or(protection::find_variable(line)).is_some() || line.contains("/credstore/etcd.") {

@@ -1,4 +1,4 @@
-//! Merges the document over the metadata that came with it and over the state of the host.
+//! Fills in the values that a document omits from the source's metadata and the state of the host.
 
 use super::accounts::Accounts;
 use super::document::{Document, Located, Variable};
@@ -7,19 +7,19 @@ use super::report::Position;
 use super::substitute;
 use crate::agent::announce::settings::variable;
 
-/// The variable of the member's name.
+/// The environment variable that sets the member's name.
 pub(super) const NAME: &str = "ETCD_NAME";
 
 /// The state of the host before the run.
 #[derive(Clone, Debug, Default)]
 pub struct HostState {
-    /// `/etc/machine-id`
+    /// The ID in `/etc/machine-id`, if it is initialized.
     pub machine_id: Option<String>,
     /// `/etc/hostname`, or else the kernel's host name unless `--root` is given.
     pub hostname: Option<String>,
-    /// Its users and groups.
+    /// The host's users and groups.
     pub accounts: Accounts,
-    /// Its hooks.
+    /// The host's hook files, and the record of what earlier runs wrote.
     pub hooks: HostHooks,
 }
 
@@ -32,17 +32,17 @@ pub struct Metadata {
     pub ssh_authorized_keys: Vec<String>,
 }
 
-/// A document with the values that it does not set itself.
+/// A document completed with defaults from the metadata and the host.
 #[derive(Clone, Debug)]
 pub struct Merged {
-    /// The document.
+    /// The document, with defaults filled in and `$hostname` substituted.
     pub document: Document,
     /// The host name that the host will have; `None` if it is not known.
     pub hostname: Option<String>,
 }
 
 impl Document {
-    /// This document merged over the metadata and the state of the host.
+    /// Fills in the values that this document omits from `metadata` and `host`.
     #[must_use]
     pub fn merge(mut self, metadata: &Metadata, host: &HostState) -> Merged {
         let located = |value: &String| Located {
@@ -54,33 +54,44 @@ impl Document {
         self.hostname = self.hostname.or(metadata.hostname.as_ref().map(located));
         let keys = metadata.ssh_authorized_keys.iter().map(located);
         self.ssh_authorized_keys.extend(keys);
+
         let set = self.hostname.as_ref().map(|name| to_host_name(&name.value));
         let hostname = set.or_else(|| host.hostname.clone());
         self.substitute_hostname(hostname.as_deref().filter(|name| !is_localhost(name)));
         self.set_default_member_name(host.machine_id.as_ref().or(hostname.as_ref()));
+
         Merged {
             document: self,
             hostname,
         }
     }
 
-    /// Replaces `$hostname` in `coreos.etcd.name` and `coreos.announce`, and `$hostlabel` in that name and in announced keys and values.
+    /// Substitutes `$hostname` and `$hostlabel` in `coreos.etcd.name` and `coreos.announce`.
+    /// In an announcement, `$hostlabel` is substituted only in `key` and `value`.
     fn substitute_hostname(&mut self, hostname: Option<&str>) {
-        let name = self.etcd.values.get_mut(NAME).filter(|_| !self.is_etcd2);
         let mut values = Vec::new();
-        if let Some(name) = name {
+        if !self.is_etcd2
+            && let Some(name) = self.etcd.values.get_mut(NAME)
+        {
             name.value = substitute::substitute_label(&name.value, hostname);
             values.push(&mut name.value);
         }
+
         for item in self.announcements.iter_mut().flatten() {
             for setting in ["key", "value"] {
-                if let Some(one) = item.variables.values.get_mut(&variable(setting)) {
-                    one.value = substitute::substitute_label(&one.value, hostname);
+                if let Some(entry) = item.variables.values.get_mut(&variable(setting)) {
+                    entry.value = substitute::substitute_label(&entry.value, hostname);
                 }
             }
             values.extend(item.unit.as_mut().map(|unit| &mut unit.value));
-            values.extend(item.variables.values.values_mut().map(|one| &mut one.value));
+            values.extend(
+                item.variables
+                    .values
+                    .values_mut()
+                    .map(|entry| &mut entry.value),
+            );
         }
+
         for value in values {
             *value = substitute::substitute_hostname(value, hostname);
         }
@@ -94,7 +105,10 @@ impl Document {
             .values
             .get(NAME)
             .is_some_and(|name| !name.value.is_empty());
-        if let (true, false, Some(name)) = (etcd.is_set, is_named, name) {
+        if etcd.is_set
+            && !is_named
+            && let Some(name) = name
+        {
             let variable = Variable {
                 value: name.clone(),
                 position: Position::default(),
@@ -110,7 +124,7 @@ pub(super) fn is_localhost(name: &str) -> bool {
     first.eq_ignore_ascii_case("localhost") || name == "(none)"
 }
 
-/// A valid host name from a text, simplified as by hostnamectl(1): white space becomes `-`, other characters
+/// Converts `text` to a host name as hostnamectl(1) does: white space becomes `-`, and other characters
 /// that are not allowed are removed.
 pub(super) fn to_host_name(text: &str) -> String {
     let simplify = |c: char| match c {

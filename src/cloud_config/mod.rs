@@ -6,7 +6,7 @@
 //! everything can be applied, [`plan`] lists the files and commands, and [`apply`] carries them out. Errors and
 //! warnings go to a [`report`].
 //!
-//! [`prepare()`] is all steps from the bytes to the plan, without IO: only [`sources`], [`interfaces`] and `join` read
+//! [`prepare()`] runs all steps from the bytes to the plan, without I/O: only [`sources`], [`interfaces`] and `join` read
 //! from the host or the network, and only [`apply`] changes anything.
 
 pub mod accounts;

@@ -1,18 +1,18 @@
-//! The files of the host that a plan writes, and the cleaning of paths.
+//! The paths that a plan writes, and path normalization.
 
-/// The addresses of the host, for other programs.
+/// The file to which the host's addresses are exported for other programs.
 pub const ENVIRONMENT: &str = "/etc/environment";
 
-/// The host names.
+/// The static host name table, written for `manage_etc_hosts`.
 pub const HOSTS: &str = "/etc/hosts";
 
-/// The options of flannel.
+/// The environment file generated from `coreos.flannel`.
 pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 
 /// The record of the hooks that earlier runs wrote.
 pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
-/// The hook files and templates that earlier runs wrote for `write_files`: a JSON object of their contents by path.
+/// The record of the hook files and templates written for `write_files`: a JSON object that maps paths to contents.
 pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
 
 /// The directory of the hook files.
@@ -21,10 +21,10 @@ pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 /// The document that `etcd-cloudinit.service` gets as a credential.
 pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
 
-/// The digest that [`DOCUMENT`] had when it last was a copy of the document in the user-data.
+/// The file with the digest of [`DOCUMENT`] as last copied from the user-data, used to detect local edits.
 pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
 
-/// The names of the services that earlier runs announced since the boot, one on each line.
+/// The file that lists the services announced since boot, one per line.
 pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
 
 /// The directory of the files that `etcd-announce@.service` reads.
@@ -37,31 +37,31 @@ pub(super) const CREDENTIAL_STORE: &str = "/etc/credstore/";
 pub(super) const OTHER_CREDENTIAL_STORES: [&str; 2] =
     ["/etc/credstore.encrypted/", "/run/credstore/"];
 
-/// The name and the digest of each credential that earlier runs wrote. It lasts as long as these do.
+/// The file with the name and digest of each credential that earlier runs wrote. It persists alongside the credentials.
 pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 
-/// Exists while a run changes the host. If a run ends early, the next one finds it.
+/// A marker file that exists while a run changes the host, so that the next run can detect an interruption.
 pub const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
 
 /// The extension of a hook's file.
 pub const HOOK_EXTENSION: &str = ".yaml";
 
-/// The drop-in that sets the variables of a service.
+/// Returns the path of the drop-in that sets a service's environment variables.
 pub fn variables(service: &str) -> String {
     format!("/run/systemd/system/{service}.d/20-cloudinit.conf")
 }
 
-/// The file with the passwords among the variables of a service: every user can read its drop-ins.
+/// Returns the path of the private file for a service's passwords, which must stay out of its world-readable drop-ins.
 pub fn secrets(service: &str) -> String {
     format!("/run/etcd-cloudinit/{service}.env")
 }
 
-/// The file of a hook.
+/// Returns the path of the file for the hook `name`.
 pub fn hook(name: &str) -> String {
     format!("{HOOK_DIRECTORY}{name}{HOOK_EXTENSION}")
 }
 
-/// An absolute path without `.` and `..`, which never leads above `/`.
+/// Normalizes `path` to an absolute path without `.` and `..`. A `..` at the root is dropped.
 pub(super) fn clean(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
     for part in path.split('/') {

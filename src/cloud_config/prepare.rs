@@ -1,4 +1,4 @@
-//! From the bytes of a document to a plan, without IO.
+//! Turns the bytes of a document into a plan. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ use super::report::Report;
 use super::{embedded, specifiers, substitute};
 use crate::host::systemd::PACKAGED_UNIT;
 
-/// The input besides the document itself.
+/// The options and host state needed to turn a document into a plan.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
     /// The sections to apply.
     pub sections: Sections,
-    /// The user who gets the keys at the top level of the document.
+    /// The user who receives the document's top-level SSH keys.
     pub ssh_user: String,
     /// The addresses of the host.
     pub addresses: Addresses,
@@ -43,18 +43,18 @@ pub enum Outcome {
 /// The environment variables of `etcd.service`, by name.
 pub(super) type EtcdOptions = BTreeMap<String, String>;
 
-/// An accepted document.
+/// The plan and the etcd options of a document that passed validation.
 pub(super) struct Prepared {
     pub(super) outcome: Outcome,
     pub(super) etcd_options: EtcdOptions,
 }
 
-/// Makes a plan of a document. `None`, with an error in the report, if the document is rejected.
+/// Turns a document into a plan. Returns `None`, with an error in `report`, if the document is rejected.
 pub fn prepare(bytes: &[u8], context: &Context, report: &mut Report) -> Option<Outcome> {
     prepare_with(bytes, context, &|_| None, report).map(|prepared| prepared.outcome)
 }
 
-/// Does the same as [`prepare`], on a host whose records and credentials `read_file` returns by their paths.
+/// Works like [`prepare`], but uses `read_file` to read the host's credentials and the records of earlier runs.
 pub(super) fn prepare_with(
     bytes: &[u8],
     context: &Context,
@@ -82,10 +82,12 @@ pub(super) fn prepare_with(
         }
         Form::Empty => Document::default(),
     };
+
     let merged = document.merge(&context.metadata, &context.host);
     document::secured_files::check_written(&merged.document, read_file, report);
     let wanted = check::announcements(&merged.document, report);
     let checked = check::check(&merged, &context.host, &context.ssh_user, report)?;
+
     let announced = read_file(ANNOUNCE_RECORD).unwrap_or_default();
     let names = announced
         .lines()
@@ -94,6 +96,7 @@ pub(super) fn prepare_with(
     let announcements = wanted
         .as_deref()
         .map(|wanted| Announcements { wanted, earlier });
+
     let mut plan = plan::plan_with(
         &checked,
         announcements.as_ref(),
@@ -109,10 +112,11 @@ pub(super) fn prepare_with(
     );
     plan.add_hooks_from(&merged.document, read_file, report);
     plan.add_credentials(&merged.document, read_file, report);
+
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
         let mut paths = files.iter().filter_map(|file| file.path.as_ref());
-        // A document that writes this file overrides the addresses.
+        // Skip the addresses if the document writes /etc/environment itself, because the document takes precedence.
         if !paths.any(|path| path.value == ENVIRONMENT) {
             write_environment(text, &context.addresses, &mut plan);
         }
@@ -132,12 +136,15 @@ fn expand_specifiers(node: &mut Node, context: &Context, report: &mut Report) {
         metadata,
         ..
     } = context;
-    let chosen = node.get("hostname").and_then(Node::scalar);
-    let chosen = chosen
-        .filter(|_| sections.has_top("hostname"))
-        .or(metadata.hostname.as_deref());
+    let chosen = if sections.has_top("hostname") {
+        node.get("hostname").and_then(Node::scalar)
+    } else {
+        None
+    };
+    let chosen = chosen.or(metadata.hostname.as_deref());
     let hostname = chosen.map(to_host_name).or_else(|| host.hostname.clone());
     let hostname = hostname.filter(|name| !is_localhost(name));
+
     if sections.has_top("coreos") {
         specifiers::expand(
             node,
@@ -157,10 +164,12 @@ fn write_environment(text: &str, addresses: &Addresses, plan: &mut Plan) {
             current = String::from_utf8_lossy(&file.content).into_owned();
         }
     }
+
     let merged = plan::merge_environment(&current, addresses);
     if merged == current {
         return;
     }
+
     plan.steps
         .retain(|step| !matches!(step, Step::Write(file) if file.path == ENVIRONMENT));
     plan.steps.push(Step::Write(File {

@@ -7,21 +7,21 @@
 /// `MAX_ARG_STRLEN`), and the service would not start.
 const ASSIGNMENT_BYTES_MAX: usize = 128 * 1024 - 1;
 
-/// A value that an environment variable cannot hold.
+/// The reason why an environment variable cannot hold a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnfitValue {
-    /// It contains a NUL byte.
+    /// The value contains a NUL byte, which would terminate it.
     #[error("contains a NUL byte")]
     Nul,
-    /// It contains a code point that is not a character, and systemd ignores such values.
+    /// The value contains a Unicode noncharacter, which makes systemd ignore it.
     #[error("contains the noncharacter U+{:04X}, and systemd ignores such values", u32::from(*.0))]
     Noncharacter(char),
-    /// With its name it is longer than the kernel allows.
+    /// The assignment `NAME=VALUE` is longer than the kernel allows.
     #[error("is longer than {ASSIGNMENT_BYTES_MAX} bytes including its name")]
     TooLong,
 }
 
-/// Checks that a value fits in an environment variable; `None` if it does.
+/// Returns why an environment variable cannot hold `value`, or `None` if it can.
 pub fn find_unfit(name: &str, value: &str) -> Option<UnfitValue> {
     if value.contains('\0') {
         return Some(UnfitValue::Nul);
@@ -32,18 +32,18 @@ pub fn find_unfit(name: &str, value: &str) -> Option<UnfitValue> {
     (name.len() + 1 + value.len() > ASSIGNMENT_BYTES_MAX).then_some(UnfitValue::TooLong)
 }
 
-/// Whether Unicode reserves a code point for internal use; systemd treats it as invalid UTF-8.
+/// Returns whether `c` is a Unicode noncharacter, which systemd treats as invalid UTF-8.
 fn is_noncharacter(c: char) -> bool {
     let code = u32::from(c);
     (0xfdd0..=0xfdef).contains(&code) || code & 0xfffe == 0xfffe
 }
 
-/// A line of a unit's `[Service]` section that sets one variable.
+/// Formats an `Environment=` line for a unit's `[Service]` section.
 pub fn environment_line(name: &str, value: &str) -> String {
     format!("Environment={}", word(&format!("{name}={value}")))
 }
 
-/// One word of a setting of a unit.
+/// Quotes and escapes `text` as a single word of a systemd unit setting.
 pub fn word(text: &str) -> String {
     let mut line = String::from("\"");
     for c in text.chars() {
@@ -62,12 +62,13 @@ pub fn word(text: &str) -> String {
     line
 }
 
-/// A line of an `EnvironmentFile=` that sets one variable.
+/// Formats one assignment for an `EnvironmentFile=`, quoting the value if necessary.
 pub fn file_line(name: &str, value: &str) -> String {
     let is_unquoted = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/,=@%+[]~^".contains(&byte);
     if value.bytes().all(is_unquoted) {
         return format!("{name}={value}");
     }
+
     let mut line = format!("{name}=\"");
     for c in value.chars() {
         if matches!(c, '"' | '\\' | '`' | '$') {
@@ -79,7 +80,7 @@ pub fn file_line(name: &str, value: &str) -> String {
     line
 }
 
-/// A text quoted like Go's `%q`, as coreos-cloudinit passed a user's full name to useradd(8).
+/// Quotes `text` like Go's `%q`, which is how coreos-cloudinit passed a user's full name to useradd(8).
 pub fn go_quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {

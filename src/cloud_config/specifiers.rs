@@ -1,4 +1,4 @@
-//! `%H` and `%m` in the addresses of etcd, which coreos-cloudinit left to systemd. etcd itself expands those in its name.
+//! Expands `%H` and `%m` in etcd's addresses, which coreos-cloudinit left to systemd. etcd expands them in its name itself.
 
 use super::node::{Node, Value};
 use super::report::Report;
@@ -22,6 +22,7 @@ pub(super) fn expand(
     let options = select(document, |name| name == "coreos")
         .flat_map(|coreos| select(coreos, |name| matches!(name, "etcd" | "etcd2")))
         .flat_map(|etcd| select(etcd, is_address));
+
     for Node { position, value } in options {
         let Value::Scalar { text, .. } = value else {
             continue;
@@ -30,7 +31,7 @@ pub(super) fn expand(
             ("%H", hostname, "host name"),
             ("%m", machine_id, "machine id"),
         ] {
-            // In brackets, % begins the zone of an IPv6 address.
+            // Skip values with brackets, because `%` there begins the zone of an IPv6 address.
             if !text.contains(specifier) || text.contains('[') {
                 continue;
             }
@@ -43,6 +44,7 @@ pub(super) fn expand(
             }
         }
     }
+
     if machine_id == Some(EXAMPLE) {
         select(document, |name| name == "coreos")
             .flat_map(|coreos| select(coreos, |name| name == "etcd2"))
@@ -50,7 +52,8 @@ pub(super) fn expand(
     }
 }
 
-/// Replaces a name that depends on the host with the first one in `initial-cluster`, which does not list the example.
+/// Replaces a member name that contains a specifier with the first name in `initial-cluster`.
+/// `--validate` needs this because its example host is not in that list.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list
@@ -59,6 +62,7 @@ fn assume_first_member(etcd: &mut Node) {
     else {
         return;
     };
+
     let first = first.trim().to_owned();
     for name in select(etcd, |key| key == "name") {
         if let Value::Scalar { text, .. } = &mut name.value

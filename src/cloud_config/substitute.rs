@@ -4,8 +4,8 @@
 //! A backslash escapes a variable: `\$private_ipv4` stands for `$private_ipv4`. A variable ends with its name,
 //! so `x$private_ipv4y` contains one; `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
 //!
-//! `$hostname` is replaced only in single values, and not as the start of a longer name such as `$hostname_f`: documents
-//! have both in their scripts.
+//! `$hostname` is replaced only in specific settings, and never as the start of a longer name such as `$hostname_f`,
+//! because scripts in a document use such shell variables.
 
 use twox_hash::XxHash3_64;
 
@@ -15,7 +15,7 @@ use crate::yaml::node::Node;
 use crate::yaml::read::read;
 use crate::yaml::report::{Report, UNKNOWN};
 
-/// The document with the addresses in place of the variables.
+/// Replaces the address variables in `text` with the host's addresses.
 pub fn substitute(text: &str, addresses: &Addresses) -> String {
     let mut replaced = String::with_capacity(text.len());
     let mut rest = text;
@@ -31,6 +31,7 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
             rest = after;
             continue;
         };
+
         rest = &after[kind.name().len()..];
         if let Some(before) = before.strip_suffix('\\') {
             replaced.push_str(before);
@@ -38,6 +39,7 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
             replaced.push_str(kind.name());
             continue;
         }
+
         replaced.push_str(before);
         match addresses.get(kind) {
             Some(address) => replaced.push_str(&address.to_string()),
@@ -47,22 +49,25 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
             }
         }
     }
+
     replaced.push_str(rest);
     replaced
 }
 
-/// Reads a document with its addresses substituted. An error that the document as written has too is reported at its
-/// position there.
+/// Substitutes the addresses and parses the YAML. If the original text fails to parse too, its errors are reported
+/// instead, so that positions match the user's file.
 pub(super) fn read_nodes(
     written: &str,
     addresses: &Addresses,
     report: &mut Report,
 ) -> Option<Node> {
-    let (mut findings, mut findings_as_written) = (Report::default(), Report::default());
+    let mut findings = Report::default();
+    let mut findings_as_written = Report::default();
     let node = read(&substitute(written, addresses), &mut findings);
     if node.is_none() && read(written, &mut findings_as_written).is_none() {
         findings = findings_as_written;
     }
+
     if node.is_some() && !findings.is_clean() {
         later_documents::check(written, report);
     }
@@ -76,12 +81,12 @@ pub(super) const HOSTNAME: &str = "$hostname";
 /// The variable for the name of the host as one DNS label.
 pub(super) const HOST_LABEL: &str = "$hostlabel";
 
-/// Returns a value with the host name in place of its variable.
+/// Replaces `$hostname` in `value` with the host name.
 pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOSTNAME, hostname)
 }
 
-/// Returns a value with the DNS label of the host in place of its variable.
+/// Replaces `$hostlabel` in `value` with the host name as a single DNS label.
 pub(super) fn substitute_label(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOST_LABEL, hostname.map(to_label).as_deref())
 }
@@ -95,10 +100,12 @@ fn to_label(hostname: &str) -> String {
         .map(|word| word.trim_matches('-'))
         .find(|word| !word.is_empty())
         .unwrap_or("host");
-    // CoreDNS takes `any` for a wildcard.
+
+    // Keep a name that is already a valid label, except `any`, which CoreDNS treats as a wildcard.
     if first == name && name.len() <= BYTES_MAX && name != "any" {
         return name;
     }
+
     let hash = format!("-{:08x}", XxHash3_64::oneshot(name.as_bytes()) >> 32);
     format!("{first:.*}{hash}", BYTES_MAX - hash.len())
 }
@@ -121,12 +128,12 @@ fn substitute_name(value: &str, variable: &str, hostname: Option<&str>) -> Strin
     replaced
 }
 
-/// Returns whether the name of a shell variable can have a character.
+/// Returns whether `c` may appear in the name of a shell variable.
 fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Returns the first `$NAME` in a substituted value that is no variable. A variable that is still there was escaped.
+/// Returns the first unknown `$NAME` in a substituted value. Known variables are skipped, because they were escaped.
 pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     value.match_indices('$').find_map(|(at, _)| {
         let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;
@@ -137,12 +144,12 @@ pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     })
 }
 
-/// Returns the text that stands for a host name that is not known.
+/// Returns the marker that replaces `$hostname` if the host name is unknown.
 pub(super) fn unknown_hostname() -> String {
     format!("{UNKNOWN}hostname")
 }
 
-/// The first variable in a substituted text whose address is not known.
+/// Returns the first address variable that [`substitute`] marked as unknown in `text`.
 pub fn find_unknown(text: &str) -> Option<Kind> {
     text.split(UNKNOWN).skip(1).find_map(|after| {
         let is_named = |kind: &Kind| after.starts_with(kind.name());

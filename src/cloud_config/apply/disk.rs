@@ -1,4 +1,4 @@
-//! Files: written to a temporary file, synced and renamed, so that no file is ever incomplete.
+//! File operations. Content is written to a temporary file, synced and renamed, so that readers see no partial file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions, Permissions};
@@ -13,29 +13,30 @@ use nix::unistd::{AccessFlags, access};
 use super::root;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 
-/// The name of the temporary file.
+/// The name under which a file is written before it is renamed to its target.
 pub(super) const TEMPORARY: &str = ".etcd-cloudinit.new";
 
 /// Maximum size of a file that is read for comparison, in bytes.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
-/// The ids of a user and a group, each `None` to keep it.
+/// A UID and a GID. `None` leaves that ID unchanged.
 pub(super) type Ids = (Option<u32>, Option<u32>);
 
-/// A file to write.
+/// The desired content, mode and owner of a file.
 pub(super) struct FileSpec<'c> {
     pub(super) content: &'c [u8],
     pub(super) mode: u32,
-    /// `None` to keep the owner that a new file has.
+    /// The owner to set, or `None` for the default owner of a new file.
     pub(super) owner: Option<Ids>,
 }
 
 impl FileSpec<'_> {
-    /// Whether the file has this content, mode and owner already.
+    /// Returns whether `target` already has this content, mode and owner.
     pub(super) fn is_current(&self, target: &Path) -> bool {
         let Ok(found) = fs::symlink_metadata(target) else {
             return false;
         };
+
         found.is_file()
             && self.attributes().owner.is_owner_of(&found)
             && found.mode() & MODE_BITS == self.mode
@@ -43,7 +44,7 @@ impl FileSpec<'_> {
             && read(target, found.len()).is_ok_and(|content| content == self.content)
     }
 
-    /// Writes the file and the directories above it.
+    /// Writes the file, creating missing parent directories.
     ///
     /// # Errors
     ///
@@ -80,11 +81,12 @@ impl FileSpec<'_> {
 /// Returns the attributes of a file or directory, whose owner is set if that is permitted.
 pub(super) fn to_attributes(mode: u32, owner: Option<Ids>) -> Attributes {
     let (user, group) = owner.unwrap_or_default();
-    let (owner, chown) = (Owner { user, group }, Chown::IfPermitted);
+    let owner = Owner { user, group };
+    let chown = Chown::IfPermitted;
     Attributes { mode, owner, chown }
 }
 
-/// The content of a regular file, up to a number of bytes. A pipe is not waited for.
+/// Reads up to `bytes_max` bytes of a regular file. Does not block if the path is a FIFO.
 ///
 /// # Errors
 ///
@@ -97,6 +99,7 @@ pub(super) fn read(target: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("not a regular file"));
     }
+
     let mut content = Vec::new();
     file.take(bytes_max).read_to_end(&mut content)?;
     Ok(content)
@@ -104,13 +107,13 @@ pub(super) fn read(target: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 
 /// The outcome of writing a file.
 pub(super) struct Written {
-    /// Whether its owner could be set.
+    /// Whether the file's owner could be set.
     pub(super) owned: bool,
-    /// Whether it was overwritten in place because it is a mount point and cannot be replaced.
+    /// Whether the file was overwritten in place, because a mount point cannot be replaced.
     pub(super) in_place: bool,
 }
 
-/// The directory of a target.
+/// Returns the parent directory of `target`.
 ///
 /// # Errors
 ///
@@ -120,7 +123,7 @@ pub(super) fn parent_of(target: &Path) -> io::Result<&Path> {
     target.parent().ok_or_else(none)
 }
 
-/// Creates the directory of a target and those above it, with mode 0755.
+/// Creates the missing parent directories of `target`, with mode 0755.
 ///
 /// # Errors
 ///
@@ -128,13 +131,14 @@ pub(super) fn parent_of(target: &Path) -> io::Result<&Path> {
 pub(super) fn create_parent_of(target: &Path) -> io::Result<()> {
     let mut missing: Vec<PathBuf> = Vec::new();
     let mut above = Some(parent_of(target)?);
-    while let Some(one) = above.filter(|one| !one.is_dir()) {
-        missing.push(one.to_path_buf());
-        above = one.parent();
+    while let Some(directory) = above.filter(|path| !path.is_dir()) {
+        missing.push(directory.to_path_buf());
+        above = directory.parent();
     }
-    for one in missing.iter().rev() {
-        fs::create_dir(one)?;
-        fs::set_permissions(one, Permissions::from_mode(0o755))?;
+
+    for directory in missing.iter().rev() {
+        fs::create_dir(directory)?;
+        fs::set_permissions(directory, Permissions::from_mode(0o755))?;
     }
     Ok(())
 }
@@ -152,27 +156,28 @@ pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
             "it is a directory, expected a file or no entry",
         ));
     }
+
     let mut above = target.parent();
-    while let Some(one) = above {
-        match fs::symlink_metadata(one) {
+    while let Some(ancestor) = above {
+        match fs::symlink_metadata(ancestor) {
             Ok(found) if found.is_dir() => {
-                let why = |errno: Errno| format!("{}: {}", one.display(), errno.desc());
-                return access(one, AccessFlags::W_OK)
+                let why = |errno: Errno| format!("{}: {}", ancestor.display(), errno.desc());
+                return access(ancestor, AccessFlags::W_OK)
                     .map_err(|errno| io::Error::other(why(errno)));
             }
             Ok(_) => {
-                let message = format!("{} is not a directory", one.display());
+                let message = format!("{} is not a directory", ancestor.display());
                 return Err(io::Error::other(message));
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => above = one.parent(),
-            // A component of the path is a file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => above = ancestor.parent(),
+            // Fail on other errors, such as a file in the path, because creating directories would not help.
             Err(error) => return Err(error),
         }
     }
     Ok(())
 }
 
-/// Whether there is an entry, even a dangling symbolic link.
+/// Returns whether anything exists at `target`, even a dangling symbolic link.
 pub(super) fn exists(target: &Path) -> bool {
     fs::symlink_metadata(target).is_ok()
 }
@@ -187,8 +192,8 @@ pub(super) fn remove(target: &Path) -> io::Result<()> {
     atomic_file::sync_directory_of(target)
 }
 
-/// The texts of the files with an extension in the directory of a target, by name without the extension;
-/// `None` for an entry that is not a regular file of UTF-8 text of at most 1 MiB. Hidden files are skipped.
+/// Reads the non-hidden files with `extension` in the directory of `target`, keyed by name without the extension.
+/// The content is `None` for anything but a regular UTF-8 file of at most 1 MiB.
 ///
 /// # Errors
 ///
@@ -207,21 +212,26 @@ pub(super) fn read_siblings(
         else {
             continue;
         };
+
         let target = entry.path();
         let small = fs::symlink_metadata(&target)
             .is_ok_and(|found| found.is_file() && found.len() <= TEXT_BYTES_MAX);
-        let text = small.then(|| fs::read_to_string(&target).ok()).flatten();
+        let text = if small {
+            fs::read_to_string(&target).ok()
+        } else {
+            None
+        };
         texts.insert(String::from(name), text);
     }
     Ok(texts)
 }
 
-/// Whether a unit file is a link to `/dev/null`.
+/// Returns whether a unit file is a link to `/dev/null`.
 pub(super) fn is_mask(target: &Path) -> bool {
     fs::read_link(target).is_ok_and(|target| target == Path::new("/dev/null"))
 }
 
-/// Whether a unit file is empty, which also masks the unit.
+/// Returns whether a unit file is empty, which systemd treats as masked.
 pub(super) fn is_empty(target: &Path) -> bool {
     fs::symlink_metadata(target).is_ok_and(|found| found.is_file() && found.len() == 0)
 }

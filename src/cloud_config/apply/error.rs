@@ -12,76 +12,76 @@ pub enum Error {
     /// A path cannot be resolved, or no file can be written there. Nothing was changed.
     #[error("cannot write {path}: {error}")]
     Path {
-        /// The path.
+        /// The path that failed the check.
         path: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A file cannot be written.
     #[error("cannot write {path}: {error}")]
     Write {
-        /// The path.
+        /// The path of the file that was being written.
         path: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A file cannot be removed.
     #[error("cannot remove {path}: {error}")]
     Remove {
-        /// The path.
+        /// The path of the file that was being removed.
         path: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A unit cannot be masked.
     #[error("cannot mask {unit}: {error}")]
     Mask {
-        /// The unit.
+        /// The name of the systemd unit.
         unit: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A unit cannot be unmasked.
     #[error("cannot unmask {unit}: {error}")]
     Unmask {
-        /// The unit.
+        /// The name of the systemd unit.
         unit: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// The owner of a file cannot be set: it does not exist, or root privileges are missing.
+    /// The owner of a file cannot be set: the user or group does not exist, or root privileges are missing.
     #[error("cannot set the owner of {path} to {owner}: no such user or group, or not permitted")]
     Owner {
-        /// The path.
+        /// The file or directory whose owner was not set.
         path: String,
-        /// The owner.
+        /// The requested owner, in the syntax of chown(1).
         owner: String,
     },
     /// The SSH keys of a user cannot be added.
     #[error("cannot add SSH keys of {user}: {error}")]
     Keys {
-        /// The user.
+        /// The login name of the user.
         user: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A command cannot be started, or waited for.
     #[error("cannot run {command}: {error}")]
     Start {
-        /// The command.
+        /// The program and its arguments, joined by spaces.
         command: String,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// A command failed.
     #[error("{command} failed: {status}")]
     Command {
-        /// The command.
+        /// The program and its arguments, joined by spaces.
         command: String,
-        /// Its exit status.
+        /// The exit status of the failed command.
         status: ExitStatus,
     },
-    /// This host does not have a unit, so its commands were left out.
+    /// The named unit does not exist on this host, so its commands were skipped.
     #[error("this host has no unit {0}")]
     NoUnit(String),
     /// The output cannot be printed.
@@ -90,7 +90,7 @@ pub enum Error {
     /// The record of queued commands cannot be written.
     #[error("cannot record the queued commands: {0}")]
     SaveQueued(io::Error),
-    /// SSH keys of a user or commands for units failed; everything else was done.
+    /// Some SSH keys, file owners or unit commands could not be applied. The rest of the plan succeeded.
     #[error("applied except for: {}", .0.iter().map(Self::to_string).collect::<Vec<_>>().join("; "))]
     Incomplete(Vec<Error>),
 }

@@ -1,4 +1,4 @@
-//! The host that a plan is applied to: its state before, and the order of the work.
+//! Reads the current state of a host, and applies the parts of a plan to it in order.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -37,7 +37,7 @@ pub struct Host<'o> {
     pub(super) errors: Vec<Error>,
     /// Whether the host was changed.
     pub(super) has_changed: bool,
-    /// Held until the host is dropped.
+    /// The lock that excludes other runs, held until this value is dropped.
     lock: Option<lock::RunLock>,
 }
 
@@ -45,7 +45,7 @@ pub struct Host<'o> {
 const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl<'o> Host<'o> {
-    /// A host with `root` as its root directory. Output is printed to `out`.
+    /// Creates a host whose root directory is `root`. Output is printed to `out`.
     pub fn new(root: &Path, dry_run: bool, out: &'o mut dyn Write) -> Self {
         let is_running = root == Path::new("/");
         let mode = match (dry_run, is_running) {
@@ -53,6 +53,7 @@ impl<'o> Host<'o> {
             (false, true) => Mode::Host,
             (false, false) => Mode::Root,
         };
+
         Self {
             root: root.to_path_buf(),
             mode,
@@ -80,11 +81,11 @@ impl<'o> Host<'o> {
         Ok(())
     }
 
-    /// The state of the host.
+    /// Reads the machine ID, host name, accounts and hooks of the host.
     pub fn state(&self) -> HostState {
         let line = |path: &str| {
             let text = self.text(path)?;
-            // hostname(5) allows comments and blank lines.
+            // Skip comments and blank lines, which hostname(5) allows.
             let line = text
                 .lines()
                 .map(str::trim)
@@ -98,6 +99,7 @@ impl<'o> Host<'o> {
                 None
             }
         };
+
         HostState {
             machine_id: line("/etc/machine-id"),
             hostname: line("/etc/hostname").or_else(kernel),
@@ -106,20 +108,20 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// The files of hooks, and the record of earlier runs.
+    /// Reads the hook files, and the record of the hooks that earlier runs wrote.
     fn hooks(&self) -> HostHooks {
         let record = self.text(paths::HOOK_RECORD).unwrap_or_default();
-        // All components but the last are resolved, so any name will do.
+        // Use a dummy hook name, because only its parent directory is needed.
         let target = root::resolve_parent(&self.root, &paths::hook("any"));
         let files = target.and_then(|target| disk::read_siblings(&target, paths::HOOK_EXTENSION));
         HostHooks {
             recorded: hook_record::parse(&record),
-            // If the directory does not exist or cannot be read, no file is considered unchanged.
+            // Treat a missing or unreadable directory as empty, so that no file counts as unchanged.
             files: files.unwrap_or_default(),
         }
     }
 
-    /// The users and groups of the host.
+    /// Reads the users and groups of the host.
     pub(super) fn accounts(&self) -> Accounts {
         let text = |path: &str| self.text(path).unwrap_or_default();
         Accounts::parse(
@@ -129,9 +131,9 @@ impl<'o> Host<'o> {
         )
     }
 
-    /// The text of a file of the host; `None` if it cannot be read.
+    /// Reads a text file below the host's root. Returns `None` if it cannot be read.
     pub fn text(&self, path: &str) -> Option<String> {
-        // It may be a symbolic link, as /etc/hostname often is.
+        // Resolve the last component too, because files such as /etc/hostname are often symbolic links.
         let target = root::resolve(&self.root, path).ok()?;
         let text = disk::read(&target, SYSTEM_FILE_BYTES_MAX).ok()?;
         Some(String::from_utf8_lossy(&text).into_owned())
@@ -148,6 +150,7 @@ impl<'o> Host<'o> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             bytes => String::from_utf8(bytes?).map_err(io::Error::other)?,
         };
+
         let new = change(&old);
         if new == old {
             return Ok(());
@@ -155,6 +158,7 @@ impl<'o> Host<'o> {
         if self.mode == Mode::Dry {
             return writeln!(self.out, "write {path}");
         }
+
         let mode = fs::metadata(&target).map_or(0o644, |file| file.mode() & 0o777);
         disk::FileSpec {
             content: new.as_bytes(),
@@ -176,23 +180,26 @@ impl<'o> Host<'o> {
         for step in &plan.steps {
             self.check_step(step)?;
         }
+
         let mut changes = Changes::default();
         if self.text(paths::INCOMPLETE).is_some() {
-            // An earlier run changed files, and did not get to the commands.
+            // Treat every file as changed, because an earlier run was interrupted before it finished the unit commands.
             plan.steps
                 .iter()
                 .filter_map(Step::notify)
                 .for_each(|notify| changes.record(&notify));
         }
+
         for step in &plan.steps {
             self.apply_step(step, &mut changes)?;
         }
+
         self.query_units(plan, &mut changes);
         let remaining = remaining_commands(plan, &changes);
         let mut failed = BTreeSet::new();
         let mut missing = BTreeSet::new();
         for (index, command) in remaining.commands.iter().enumerate() {
-            // A unit that does not exist must not keep others from starting.
+            // Skip a missing unit and continue, so that the other units still start.
             if let Some(unit) = command.unit().filter(|unit| self.is_missing(unit)) {
                 if missing.insert(unit) {
                     let error = Error::NoUnit(String::from(unit));
@@ -207,11 +214,13 @@ impl<'o> Host<'o> {
                 failed.insert(index);
             }
         }
+
         if self.mode == Mode::Host {
             systemd::save_queued(&self.root, &remaining.queued_except(&failed))
                 .map_err(Error::SaveQueued)?;
         }
         self.remove_mark()?;
+
         if self.errors.is_empty() {
             Ok(())
         } else {
@@ -227,7 +236,7 @@ impl<'o> Host<'o> {
         self.run(&Command::new(["systemctl", "start", "--no-block", unit]))
     }
 
-    /// Whether the host does not have a unit. Only the running host can tell.
+    /// Returns whether systemd does not know `unit`. Always false in a dry run or with `--root`.
     fn is_missing(&self, unit: &str) -> bool {
         self.mode == Mode::Host && systemd::is_missing(unit)
     }
@@ -238,6 +247,7 @@ impl<'o> Host<'o> {
         if !self.is_running {
             return;
         }
+
         changes.queued = systemd::load_queued(&self.root);
         for service in &plan.services {
             if systemd::is_active(&service.unit) {
@@ -266,17 +276,20 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Prints the change that follows, unless files are written below another root. The first one is marked, so that the
-    /// next run knows if this one ends early.
+    /// Prints a change that is about to be made, except in [`Mode::Root`].
+    ///
+    /// Before the first change to the running host, writes a marker file so that the next run can detect an interruption.
     ///
     /// # Errors
     ///
     /// - [`Error::Print`]: the output cannot be printed.
-    /// - [`Error::Write`]: the mark cannot be written.
+    /// - [`Error::Write`]: the marker file cannot be written.
     pub(super) fn announce(&mut self, change: &str) -> Result<(), Error> {
-        if self.mode == Mode::Host && !std::mem::replace(&mut self.has_changed, true) {
+        if self.mode == Mode::Host && !self.has_changed {
+            self.has_changed = true;
             self.write_mark()?;
         }
+
         match self.mode {
             Mode::Dry => writeln!(self.out, "{change}").map_err(Error::Print),
             Mode::Host => {

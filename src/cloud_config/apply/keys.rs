@@ -16,19 +16,19 @@ use super::disk::{self, Ids};
 use super::root;
 use crate::host::atomic_file::{self, PRIVATE, UNTRUSTED};
 
-/// Maximum size of a file of keys, in bytes.
+/// Maximum size of `authorized_keys`, in bytes.
 const KEYS_BYTES_MAX: u64 = 16 << 20;
 
 /// The directory of the keys, below a home directory.
 const DIRECTORY: &str = ".ssh";
 
-/// The file of the keys in it.
+/// The file in `.ssh` that lists a user's public keys.
 const KEYS: &str = "authorized_keys";
 
-/// The `.ssh` directory of a user, open.
+/// An open handle to a user's `.ssh` directory.
 pub(super) struct SshDirectory {
     file: File,
-    /// Its path, for messages.
+    /// The directory's path, for error messages.
     path: String,
 }
 
@@ -52,10 +52,11 @@ impl SshDirectory {
     ///
     /// The directory or one above it cannot be created, or was replaced meanwhile.
     pub(super) fn create(root: &Path, home: &str, owner: Option<Ids>) -> io::Result<(Self, bool)> {
-        // The home directory itself may be a symbolic link made by the administrator.
+        // Follow symbolic links up to and including the home directory, because the administrator controls those.
         disk::create_parent_of(&root::resolve_parent(root, &format!("{home}/{DIRECTORY}"))?)?;
         let above = open_home(root, home)?;
         mkdirat(&above, DIRECTORY, Mode::S_IRWXU)?;
+
         let removed = || {
             let message = format!("{home}/{DIRECTORY} was removed while it was created");
             io::Error::other(message)
@@ -82,7 +83,7 @@ impl SshDirectory {
         }
     }
 
-    /// The content of the file of keys; empty if it does not exist.
+    /// Reads `authorized_keys`. A missing file counts as empty.
     ///
     /// # Errors
     ///
@@ -99,6 +100,7 @@ impl SshDirectory {
             }
             Err(error) => return Err(io::Error::other(format!("{path}: {}", error.desc()))),
         };
+
         let found = file.metadata()?;
         let problem = if !found.is_file() {
             "is not a regular file"
@@ -114,19 +116,20 @@ impl SshDirectory {
         Err(io::Error::other(format!("{path} {problem}")))
     }
 
-    /// Replaces the file of keys. Returns whether its owner could be set.
+    /// Replaces `authorized_keys` atomically. Returns whether its owner could be set.
     ///
     /// # Errors
     ///
     /// The file cannot be created, written, renamed or synced. The old one is kept.
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
-        // By the descriptor and not by a path in /proc, which the chroot of an image may lack.
+        // Use the directory's descriptor rather than a path in /proc, which may not be mounted in a chroot.
         let unlink = || unlinkat(&self.file, disk::TEMPORARY, UnlinkatFlags::NoRemoveDir);
-        // An interrupted run may have left a temporary file.
+        // Remove any temporary file that an interrupted run has left behind.
         match unlink() {
             Ok(()) | Err(Errno::ENOENT) => {}
             Err(error) => return Err(error.into()),
         }
+
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
         let temporary = openat(
             &self.file,
@@ -143,6 +146,7 @@ impl SshDirectory {
             let _ = unlink();
         }
         let owned = done?;
+
         self.file.sync_all()?;
         Ok(owned)
     }
@@ -151,13 +155,13 @@ impl SshDirectory {
 /// The flags for opening entries: without following links, and without waiting for the writer of a pipe.
 const READ_FLAGS: OFlag = OFlag::O_RDONLY.union(UNTRUSTED).union(OFlag::O_CLOEXEC);
 
-/// Opens the home directory, which like those above it is controlled by the administrator.
+/// Opens a home directory. Links are followed, because the administrator controls this part of the path.
 fn open_home(root: &Path, home: &str) -> io::Result<File> {
     let below = root::resolve_parent(root, &format!("{home}/{DIRECTORY}"))?;
     File::open(disk::parent_of(&below)?)
 }
 
-/// The content of a file of keys with the missing keys appended, and their number; `None` if none is missing.
+/// Returns `current` with the missing keys appended, and the number of added keys, or `None` if no key is missing.
 /// The existing content is kept byte for byte.
 pub(super) fn add_missing(current: &[u8], keys: &[String]) -> Option<(Vec<u8>, usize)> {
     let is_missing = |key: &&String| {
@@ -168,6 +172,7 @@ pub(super) fn add_missing(current: &[u8], keys: &[String]) -> Option<(Vec<u8>, u
     if missing.is_empty() {
         return None;
     }
+
     let mut content = current.to_vec();
     if !content.is_empty() && !content.ends_with(b"\n") {
         content.push(b'\n');

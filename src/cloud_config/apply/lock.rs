@@ -13,13 +13,13 @@ use crate::host::stderr;
 /// The directory of the lock of the running host. Only root may open the lock, so that no user can block runs.
 const DIRECTORY: &str = "run/etcd-cloudinit";
 
-/// The lock below another root. It exists only during a run, so that it does not end up in an image.
+/// The lock file used with `--root`. It exists only during a run, so that it does not end up in an image.
 const TEMPORARY_FILE: &str = ".etcd-cloudinit.lock";
 
 /// The lock of one run, which is released when it is dropped.
 pub(super) struct RunLock {
     _file: File,
-    /// The file to remove at the end.
+    /// The lock file to remove on drop, if it is temporary.
     temporary: Option<PathBuf>,
 }
 

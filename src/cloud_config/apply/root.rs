@@ -1,4 +1,4 @@
-//! Resolves paths below another root, so that no symbolic link leads out of it. What is written goes through
+//! Resolves paths below a root directory, so that no symbolic link escapes it. Writes instead use
 //! [`open_target`](crate::host::target::open_target).
 
 use std::fs;
@@ -37,11 +37,13 @@ fn resolve_links(root: &Path, path: &str, last: Last) -> io::Result<PathBuf> {
     let mut rest: Vec<PathBuf> = components(Path::new(path));
     let mut below = PathBuf::new();
     let mut links = 0;
+
     while let Some(part) = rest.pop() {
         if part.as_os_str() == ".." {
             below.pop();
             continue;
         }
+
         let full = root.join(&below).join(&part);
         let link = if rest.is_empty() && last == Last::Kept {
             None
@@ -52,6 +54,7 @@ fn resolve_links(root: &Path, path: &str, last: Last) -> io::Result<PathBuf> {
             below.push(part);
             continue;
         };
+
         links += 1;
         if links > LINKS_MAX {
             return Err(io::Error::other(format!(

@@ -24,12 +24,13 @@ pub(super) fn run(command: &Command) -> Result<(), Error> {
     }
 }
 
-/// A command of useradd without its password, and the one that sets it; `None` if the command has none.
+/// Splits a `useradd` command into a `useradd` without the hash and a `chpasswd`. Returns `None` if there is no password.
 fn split_password(command: &Command) -> Option<(Command, Command)> {
     const LOCKED: &str = "*";
     let at = 1 + command.words.iter().position(|word| word == "--password")?;
     let hash = command.words.get(at).filter(|hash| *hash != LOCKED)?;
     let user = command.words.last()?;
+
     let setting = Command {
         input: format!("{user}:{hash}"),
         ..Command::new(["chpasswd", "-e"])
@@ -43,6 +44,7 @@ fn run_one(command: &Command) -> Result<(), Error> {
     let Some((program, arguments)) = command.words.split_first() else {
         return Ok(());
     };
+
     let shown = command.words.join(" ");
     stderr::line(format_args!("etcd-cloudinit: run {shown}"));
     let start = |error| Error::Start {
@@ -56,10 +58,12 @@ fn run_one(command: &Command) -> Result<(), Error> {
         .stderr(Stdio::inherit())
         .spawn()
         .map_err(start)?;
+
     if let Some(mut stdin) = child.stdin.take() {
-        // A command that does not read all of its input fails by its exit status.
+        // Ignore write errors, because the exit status shows whether the command failed.
         let _ = stdin.write_all(command.input.as_bytes());
     }
+
     let status = child.wait().map_err(start)?;
     if status.success() {
         Ok(())

@@ -13,7 +13,7 @@ use crate::host::target::{Missing, Target, open_target};
 use crate::util::plural::counted;
 
 impl Host<'_> {
-    /// Checks that a file can be written, unless it is the same already: then its directory may be read-only.
+    /// Checks that the step's file can be written. An up-to-date file passes, even in a read-only directory.
     ///
     /// # Errors
     ///
@@ -38,6 +38,7 @@ impl Host<'_> {
         if is_done {
             return Ok(());
         }
+
         disk::check_writable(&self.root, path).map_err(|error| Error::Path {
             path: path.clone(),
             error,
@@ -70,7 +71,7 @@ impl Host<'_> {
         }
     }
 
-    /// The path below the root; `None` if its directory does not exist.
+    /// Resolves `path` below the root. Returns `None` if its parent directory does not exist.
     fn target(&self, path: &str) -> Result<Option<Target>, Error> {
         open_target(&self.root, path, Missing::Tolerated).map_err(|error| Error::Path {
             path: String::from(path),
@@ -78,7 +79,7 @@ impl Host<'_> {
         })
     }
 
-    /// The path below the root, whose directory is created if it does not exist.
+    /// Resolves `path` below the root, creating missing parent directories.
     fn new_target(&self, path: &str) -> Result<Target, Error> {
         let target = open_target(&self.root, path, Missing::Created);
         let missing = || io::Error::other("its directory was removed");
@@ -89,7 +90,7 @@ impl Host<'_> {
         })
     }
 
-    /// Marks the host as changed by an incomplete run.
+    /// Creates the marker file by which the next run can detect that this run was interrupted.
     ///
     /// # Errors
     ///
@@ -107,23 +108,25 @@ impl Host<'_> {
         })
     }
 
-    /// Removes the mark at the end of a run.
+    /// Removes the [`INCOMPLETE`] marker file at the end of a run.
     ///
     /// # Errors
     ///
     /// [`Error::Remove`].
     pub(super) fn remove_mark(&self) -> Result<(), Error> {
         let mark = self.target(INCOMPLETE)?.filter(|mark| disk::exists(mark));
-        match mark.filter(|_| self.mode == Mode::Host) {
-            Some(mark) => disk::remove(&mark).map_err(|error| Error::Remove {
-                path: String::from(INCOMPLETE),
-                error,
-            }),
-            None => Ok(()),
+        match mark {
+            Some(mark) if self.mode == Mode::Host => {
+                disk::remove(&mark).map_err(|error| Error::Remove {
+                    path: String::from(INCOMPLETE),
+                    error,
+                })
+            }
+            Some(_) | None => Ok(()),
         }
     }
 
-    /// A file as it is to be written. An owner whose name is unknown is not set.
+    /// Returns the content, mode and numeric owner to write for `file`. An unknown owner is left unset.
     fn spec<'f>(&self, file: &'f File) -> disk::FileSpec<'f> {
         let owner = file.owner.as_ref();
         disk::FileSpec {
@@ -139,6 +142,7 @@ impl Host<'_> {
         if target.is_some_and(|target| spec.is_current(&target)) {
             return Ok(());
         }
+
         let length = counted(file.content.len(), "byte", "bytes");
         self.announce(&format!(
             "write {} ({length}, {:04o})",
@@ -162,6 +166,7 @@ impl Host<'_> {
                 self.report_owner(&file.path, &owner.to_text());
             }
         }
+
         changes.record(&file.notify);
         Ok(())
     }
@@ -170,6 +175,7 @@ impl Host<'_> {
         let Some(target) = self.target(path)?.filter(|target| disk::exists(target)) else {
             return Ok(());
         };
+
         self.announce(&format!("remove {path}"))?;
         if self.mode != Mode::Dry {
             disk::remove(&target).map_err(|error| Error::Remove {
@@ -210,12 +216,14 @@ impl Host<'_> {
         let Some((content, added)) = keys::add_missing(&current, &holder.keys) else {
             return Ok(true);
         };
+
         let path = format!("{}/.ssh/authorized_keys", holder.home);
         self.announce(&format!("add {} to {path}", counted(added, "key", "keys")))
             .map_err(io::Error::other)?;
         if self.mode == Mode::Dry {
             return Ok(true);
         }
+
         let accounts = self.accounts();
         let account = accounts.user(&holder.user);
         let owner = account.map(|account| (Some(account.uid), Some(account.gid)));
@@ -227,8 +235,8 @@ impl Host<'_> {
         Ok(directory_owned && owned && account.is_some())
     }
 
-    /// Reports an owner that could not be set; the run goes on. Below another root that is a warning, because its
-    /// accounts may differ and root privileges may be missing.
+    /// Reports an owner that could not be set, without stopping the run. With `--root` this is only a warning, because
+    /// the image's accounts may differ and root privileges may be missing.
     fn report_owner(&mut self, path: &str, owner: &str) {
         let error = Error::Owner {
             path: String::from(path),
@@ -247,6 +255,7 @@ impl Host<'_> {
         {
             return Ok(());
         }
+
         self.announce(&format!("mask {unit}"))?;
         if self.mode != Mode::Dry {
             disk::mask(&self.new_target(path)?).map_err(|error| Error::Mask {
@@ -263,6 +272,7 @@ impl Host<'_> {
         let Some(target) = self.target(path)?.filter(masks) else {
             return Ok(());
         };
+
         self.announce(&format!("unmask {unit}"))?;
         if self.mode != Mode::Dry {
             std::fs::remove_file(&*target).map_err(|error| Error::Unmask {

@@ -8,22 +8,23 @@ use std::process::{Command, Output, Stdio};
 
 use super::disk::FileSpec;
 
-/// The verbs and units that earlier runs queued, one JSON array per line. `/run` is cleared at boot.
+/// The file of the unit commands queued since boot, with one JSON `[verb, unit]` per line. `/run` is cleared at boot.
 const QUEUED: &str = "run/etcd-cloudinit/queued";
 
-/// Whether a unit is enabled; false if systemd cannot be queried.
+/// Returns whether a unit is enabled; false if systemd cannot be queried.
 pub(super) fn is_enabled(unit: &str) -> bool {
     query("is-enabled", unit).is_ok_and(|output| output.status.success())
 }
 
-/// Whether a unit is running or starting: a starting unit may miss a change as well, and has to be restarted. A
-/// unit that is stopping reads its files when it starts again. False if systemd cannot be queried.
+/// Returns whether a unit is running or starting; false if systemd cannot be queried.
+///
+/// A starting unit counts because it may have read the old files. A stopping unit will read them again anyway.
 pub(super) fn is_active(unit: &str) -> bool {
     let output = query("is-active", unit);
     output.is_ok_and(|output| has_read_files(String::from_utf8_lossy(&output.stdout).trim()))
 }
 
-/// Whether there is no unit with this name; false if systemd cannot be queried.
+/// Returns whether systemd has no unit with this name; false if systemd cannot be queried.
 pub(super) fn is_missing(unit: &str) -> bool {
     let mut command = Command::new("systemctl");
     command.args(["show", "--property=LoadState", "--", unit]);
@@ -40,13 +41,13 @@ fn query(verb: &str, unit: &str) -> io::Result<Output> {
         .output()
 }
 
-/// Whether a unit in this state of systemd has read its files. A unit that waits for its next start attempt is
-/// activating.
+/// Returns whether a unit in this systemd state may have read its configuration already.
+/// `activating` includes a unit that is waiting for its next start attempt.
 fn has_read_files(state: &str) -> bool {
     matches!(state, "active" | "activating" | "reloading" | "refreshing")
 }
 
-/// Reads the verbs and units queued since boot. Lines of another form are skipped.
+/// Reads the `(verb, unit)` commands queued since boot. Malformed lines are skipped.
 pub(super) fn load_queued(root: &Path) -> BTreeSet<(String, String)> {
     let text = fs::read_to_string(root.join(QUEUED)).unwrap_or_default();
     text.lines()
@@ -54,7 +55,7 @@ pub(super) fn load_queued(root: &Path) -> BTreeSet<(String, String)> {
         .collect()
 }
 
-/// Writes the verbs and units queued since boot.
+/// Saves the `(verb, unit)` commands queued since boot.
 ///
 /// # Errors
 ///
@@ -67,6 +68,7 @@ pub(super) fn save_queued(root: &Path, queued: &BTreeSet<(String, String)>) -> i
         mode: 0o644,
         owner: None,
     };
+
     let target = root.join(QUEUED);
     if !spec.is_current(&target) {
         spec.write(&target)?;

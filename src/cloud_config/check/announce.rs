@@ -1,4 +1,4 @@
-//! `coreos.announce`, and the files of `announce.d` in `write_files`.
+//! Validates `coreos.announce`, and the `announce.d` files in `write_files`.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::cloud_config::report::{Report, quoted};
 use crate::cloud_config::substitute::find_misspelled;
 use crate::config::placeholder;
 
-/// Maximum length of the name of a service: that of its announcer's directory of drop-ins must be a file name.
+/// Maximum length of a service name, so that `etcd-announce@NAME.service.d` fits in a file name.
 const NAME_BYTES_MAX: usize = 255 - "etcd-announce@.service.d".len();
 
 /// A service to announce.
@@ -19,13 +19,14 @@ const NAME_BYTES_MAX: usize = 255 - "etcd-announce@.service.d".len();
 pub(crate) struct Announcement {
     /// The name of the service, without `.service`.
     pub(crate) name: String,
-    /// The variables of its announcer.
+    /// The environment variables for the service's `etcd-announce@` unit.
     pub(crate) variables: BTreeMap<String, String>,
 }
 
-/// Checks the announcements; none if that section is not selected.
+/// Validates the items of `coreos.announce`. Returns `None` if `--sections` excludes that section.
 pub(crate) fn announcements(document: &Document, report: &mut Report) -> Option<Vec<Announcement>> {
-    let (mut checked, mut lines) = (Vec::new(), BTreeMap::new());
+    let mut checked = Vec::new();
+    let mut lines = BTreeMap::new();
     for item in document.announcements.as_ref()? {
         let variables = check_variables(item, report);
         let Some(unit) = &item.unit else {
@@ -36,6 +37,7 @@ pub(crate) fn announcements(document: &Document, report: &mut Report) -> Option<
         let Some(name) = check_name(unit, report) else {
             continue;
         };
+
         if let Some(line) = lines.insert(name.clone(), unit.position.line) {
             let message =
                 format!("{name}.service is announced on line {line} already; a unit has one key");
@@ -52,6 +54,7 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
         let message = "an item of coreos.announce needs value, such as \"$private_ipv4:8080\"";
         report.error(item.position, message);
     }
+
     if let Some(key) = get("key").filter(|key| key.value.is_empty()) {
         let message =
             "key in coreos.announce has no text; remove it to use /services/NAME/HOSTNAME";
@@ -68,6 +71,7 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
         );
         report.warning(key.position, message);
     }
+
     for name in ["key", "value"] {
         if let Some(setting) = get(name)
             && let Some(found) = find_placeholder(&setting.value)
@@ -80,26 +84,28 @@ fn check_variables(item: &document::Announcement, report: &mut Report) -> BTreeM
             report.warning(setting.position, message);
         }
     }
+
     if get("check").is_none() {
-        let of_check = settings::SETTINGS.iter().map(|(name, _)| *name);
-        for name in of_check.filter(|name| name.starts_with("check-")) {
+        let setting_names = settings::SETTINGS.iter().map(|(name, _)| *name);
+        for name in setting_names.filter(|name| name.starts_with("check-")) {
             if let Some(setting) = get(name) {
                 let message = format!("{name} has no effect without check");
                 report.warning(setting.position, message);
             }
         }
     }
+
     variables::checked(&item.variables, "coreos.announce", report)
 }
 
-/// Returns a placeholder of a template, of a shell or of systemd.
+/// Returns an unexpanded template placeholder, shell variable or systemd specifier in `text`, if any.
 fn find_placeholder(text: &str) -> Option<&str> {
     placeholder::find(text)
         .or_else(|| find_misspelled(text))
         .or_else(|| find_specifier(text))
 }
 
-/// Returns a specifier of systemd such as `%H`. The `%C3` of a URL is none.
+/// Returns the first systemd specifier, such as `%H`. URL escapes such as `%C3` are skipped.
 fn find_specifier(text: &str) -> Option<&str> {
     text.match_indices('%').find_map(|(at, _)| {
         let mut after = text[at + 1..].chars();
@@ -118,6 +124,7 @@ fn check_name(unit: &Located<String>, report: &mut Report) -> Option<String> {
     if let Some(name) = name.filter(|name| is_service_name(name)) {
         return Some(name.to_owned());
     }
+
     let message = format!(
         "unit in coreos.announce is {}, expected a service such as web.service or web@1.service",
         quoted(text)
@@ -125,7 +132,7 @@ fn check_name(unit: &Located<String>, report: &mut Report) -> Option<String> {
     report.reject(unit.position, message)
 }
 
-/// Returns whether a text is the name of one service, without `.service`.
+/// Returns whether `name`, given without `.service`, is a valid service name. A template such as `web@` is not.
 pub(crate) fn is_service_name(name: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
     (1..=NAME_BYTES_MAX).contains(&name.len())
@@ -141,9 +148,10 @@ pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &
         let mut written = document
             .write_files
             .iter()
-            .filter_map(|one| one.path.as_ref());
+            .filter_map(|entry| entry.path.as_ref());
         let path = written.rfind(|path| paths::clean(&path.value) == file.path);
         let position = path.map(|path| path.position).unwrap_or_default();
+
         let text = String::from_utf8_lossy(&file.content);
         for warning in crate::util::environment_file::lines(&text)
             .filter_map(settings::warn_of_comment_in_line)

@@ -24,7 +24,7 @@ pub struct Checked {
     pub environments: BTreeMap<&'static str, BTreeMap<String, String>>,
     /// The variables of flannel, which are written to a file of their own.
     pub flannel: BTreeMap<String, String>,
-    /// The units.
+    /// The validated items of `coreos.units`.
     pub units: Vec<Unit>,
     /// The hooks to write and to remove; `None` to keep them as they are.
     pub hooks: Option<HookChanges>,

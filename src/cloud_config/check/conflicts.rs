@@ -1,5 +1,4 @@
-//! Paths that several parts of a document write. As in coreos-cloudinit the last one is kept, and the others
-//! are reported.
+//! Detects paths that several parts of a document write. As in coreos-cloudinit, the last write wins.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +11,25 @@ use crate::cloud_config::report::{Position, Report};
 struct Writer {
     path: String,
     position: Position,
-    /// Its name in a message.
+    /// The name by which warnings refer to this part of the document.
     name: String,
 }
 
-/// Warns of each path that another part overwrites. Several items of `write_files` with one path are not
-/// reported: of them [`Checked`] has only the last.
+/// Warns about each path that a later part of the document overwrites. Duplicates within `write_files` are not
+/// reported, because [`Checked`] keeps only the last of them.
 pub(super) fn check(document: &Document, checked: &Checked, report: &mut Report) {
     let writers = list_writers(document, checked);
     let last: BTreeMap<&str, &Writer> = writers
         .iter()
         .map(|writer| (writer.path.as_str(), writer))
         .collect();
+
     for writer in &writers {
         let winner = last.get(writer.path.as_str());
         let Some(winner) = winner.filter(|winner| winner.name != writer.name) else {
             continue;
         };
+
         let message = format!(
             "{} is written by {} and by {}; the latter is used",
             writer.path, writer.name, winner.name
@@ -37,7 +38,7 @@ pub(super) fn check(document: &Document, checked: &Checked, report: &mut Report)
     }
 }
 
-/// All writers, in the order in which a plan writes.
+/// Lists the parts of the document that write files, in the order in which a plan writes them.
 fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
     let mut writers = Vec::new();
     let mut add = |path: String, position: Position, name: String| {
@@ -48,21 +49,25 @@ fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
         });
     };
     let start = Position::default();
+
     if checked.hosts.is_some() {
         let key = document.manage_etc_hosts.as_ref();
         let position = key.map_or(start, |key| key.position);
         let name = String::from("manage_etc_hosts");
         add(String::from(paths::HOSTS), position, name);
     }
+
     let files = document.write_files.iter();
     for path in files.filter_map(|file| file.path.as_ref()) {
         let name = String::from("write_files");
         add(paths::clean(&path.value), path.position, name);
     }
+
     if !checked.flannel.is_empty() {
         let name = String::from("coreos.flannel");
         add(String::from(paths::FLANNEL_OPTIONS), start, name);
     }
+
     for unit in &checked.units {
         let mut items = document.units.iter().filter(|item| {
             let name = item.name.as_ref();
@@ -77,10 +82,12 @@ fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
             add(unit.drop_in_path(&drop_in.name), position, name.clone());
         }
     }
+
     for service in checked.environments.keys() {
         let name = format!("the variables of {service}");
         add(paths::variables(service), start, name);
     }
+
     for hook in checked.hooks.iter().flat_map(|hooks| &hooks.write) {
         add(
             paths::hook(&hook.name),
@@ -88,5 +95,6 @@ fn list_writers(document: &Document, checked: &Checked) -> Vec<Writer> {
             format!("hook {}", hook.name),
         );
     }
+
     writers
 }

@@ -1,4 +1,4 @@
-//! `write_files`
+//! Validates and decodes the items of `write_files`.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +15,19 @@ const CONTENT_BYTES_MAX: usize = 16 << 20;
 /// Maximum length of one component of a path, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Maximum length of a path, in bytes; `PATH_MAX` leaves room for the name of the temporary file.
+/// Maximum length of a path, in bytes. It is below `PATH_MAX` to leave room for the name of the temporary file.
 const PATH_BYTES_MAX: usize = 4000;
 
-/// A file to write.
+/// A validated item of `write_files`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// Its path: absolute, without `.` and `..`.
+    /// The absolute path, without `.` and `..` components.
     pub path: String,
-    /// Its content.
+    /// The decoded and decompressed content.
     pub content: Vec<u8>,
-    /// Its permissions.
+    /// The Unix permission bits.
     pub mode: u32,
-    /// Its owner; `None` for the user who runs the program.
+    /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
 }
 
@@ -49,6 +49,7 @@ pub(super) fn check(document: &Document, accounts: &Accounts, report: &mut Repor
         files.retain(|other| other.path != file.path);
         files.push(file);
     }
+
     check_nesting(document, &files, report);
     files
 }
@@ -63,6 +64,7 @@ fn path(entry: &FileEntry, report: &mut Report) -> Option<String> {
             format!("path {} contains a NUL byte", quoted(value)),
         );
     }
+
     let path = clean(value);
     if path == "/" {
         let message = format!(
@@ -78,6 +80,7 @@ fn path(entry: &FileEntry, report: &mut Report) -> Option<String> {
         );
         return report.reject(*position, message);
     }
+
     if path.starts_with("/usr/") {
         let message = format!(
             "path {} is below /usr, which may be read-only",
@@ -97,6 +100,7 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
     let Some(encoding) = &entry.encoding else {
         return Some(written.clone());
     };
+
     let (compressed, base64) = match encoding.value.as_str() {
         "" => (false, false),
         "b64" | "base64" => (false, true),
@@ -111,6 +115,7 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
             return report.reject(position, "content cannot be decoded");
         }
     };
+
     let mut bytes = if base64 {
         match decode_base64(&String::from_utf8_lossy(written)) {
             Ok(bytes) => bytes,
@@ -121,6 +126,7 @@ pub(crate) fn content(entry: &FileEntry, report: &mut Report) -> Option<Vec<u8>>
     } else {
         written.clone()
     };
+
     if compressed {
         bytes = match gunzip(&bytes, CONTENT_BYTES_MAX) {
             Ok(bytes) => bytes,
@@ -140,6 +146,7 @@ fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
     if text.is_empty() {
         return None;
     }
+
     let digits = text.bytes().all(|byte| (b'0'..b'8').contains(&byte));
     let meant = find_decimal(text);
     match u32::from_str_radix(text, 8) {
@@ -168,17 +175,18 @@ fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
     }
 }
 
-/// The permissions whose decimal form a text is, as tools print them that read `0644` as a number: usual ones, written
-/// as digits that would be unusual ones.
+/// Detects a common mode written in decimal, such as `420` for `0644`, as YAML tools print it. Returns the intended mode,
+/// unless `text` is also a common mode when read as octal.
 fn find_decimal(text: &str) -> Option<u32> {
     const USUAL: [u32; 17] = [
         0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o700, 0o750,
         0o755, 0o770, 0o775, 0o777,
     ];
-    let decimal: u32 = text
-        .parse()
-        .ok()
-        .filter(|_| !text.starts_with(['0', '+']))?;
+    if text.starts_with(['0', '+']) {
+        return None;
+    }
+
+    let decimal: u32 = text.parse().ok()?;
     let octal = u32::from_str_radix(text, 8);
     let is_usual = octal.is_ok_and(|mode| USUAL.contains(&mode));
     (USUAL.contains(&decimal) && !is_usual).then_some(decimal)
@@ -194,6 +202,7 @@ fn owner(
     if owner.value.is_empty() {
         return None;
     }
+
     let Some(parsed) = parse_owner(&owner.value, document, accounts) else {
         let message = format!(
             "owner is {}, expected user or user:group",
@@ -201,7 +210,8 @@ fn owner(
         );
         return report.reject(owner.position, message);
     };
-    // With --validate the accounts of the host are not known.
+
+    // Skip the existence checks if the host's accounts are unknown, as with --validate.
     if !accounts.are_known() {
         return Some(parsed);
     }
@@ -233,6 +243,7 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
         String::from(text)
     };
     let parsed = Owner::parse(&text)?;
+
     let Some(name) = text.strip_suffix(':') else {
         return Some(parsed);
     };
@@ -247,19 +258,20 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
     Some(Owner { group, ..parsed })
 }
 
-/// A user that the document creates.
+/// Looks up `name` in the document's `users` section.
 fn new_user<'d>(name: &str, document: &'d Document) -> Option<&'d User> {
-    let named = |user: &&User| user.name.as_ref().is_some_and(|one| one.value == name);
+    let named = |user: &&User| user.name.as_ref().is_some_and(|login| login.value == name);
     document.users.iter().find(named)
 }
 
-/// Rejects a file below another file.
+/// Reports each path that has another item of `write_files` as a parent directory.
 fn check_nesting(document: &Document, files: &[File], report: &mut Report) {
     let paths: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
     for entry in &document.write_files {
         let Some(path) = &entry.path else {
             continue;
         };
+
         let cleaned = clean(&path.value);
         let mut above = cleaned.as_str();
         while let Some((parent, _)) = above.rsplit_once('/') {

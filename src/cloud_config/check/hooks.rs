@@ -1,4 +1,4 @@
-//! `coreos.exec-watch`
+//! Validates `coreos.exec-watch`, and decides which hook files to write and remove.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub struct HookChanges {
     pub write: Vec<HookFile>,
     /// The hooks that an earlier run wrote and that are no longer in the document, with their contents.
     pub remove: Vec<HookFile>,
-    /// Whether there are hook files besides those to remove.
+    /// Whether the host has hook files other than those in `remove`.
     pub has_others: bool,
     /// Whether there is a record of an earlier run.
     pub has_record: bool,
@@ -38,22 +38,26 @@ pub(super) fn check(
     let is_written = |name: &str| {
         write.iter().any(|hook| hook.name == name) || paths.contains(&paths::hook(name))
     };
+
     let mut remove = Vec::new();
     for (name, content) in &host.recorded {
         if is_written(name) || !host.files.contains_key(name) {
             continue;
         }
         if host.is_unchanged(name) {
-            let (name, content) = (name.clone(), content.clone());
+            let name = name.clone();
+            let content = content.clone();
             remove.push(HookFile { name, content });
             continue;
         }
+
         let message = format!(
             "hook {name} is no longer in the document, but {} was changed since it was written; the file is kept",
             paths::hook(name)
         );
         report.note(Position::default(), message);
     }
+
     let is_other = |name: &String| remove.iter().all(|hook: &HookFile| hook.name != *name);
     Some(HookChanges {
         has_others: host.files.keys().any(is_other),
@@ -83,6 +87,7 @@ fn to_file(hook: &document::Hook, report: &mut Report) -> Option<HookFile> {
     let name = name(hook, report);
     let file = group(hook, &hook.settings, report)?;
     let name = name?;
+
     let content = match serde_yaml::to_string(&file) {
         Ok(content) => content,
         Err(error) => {
@@ -92,7 +97,8 @@ fn to_file(hook: &document::Hook, report: &mut Report) -> Option<HookFile> {
             );
         }
     };
-    // A program may have built the hook without `document::parse`.
+
+    // Validate the generated file, because a library caller may have built the hook without `document::parse`.
     let problems = hook::parse(&content).err().unwrap_or_default();
     for problem in &problems {
         report.error(hook.position, format!("hook {name}: {problem}"));
@@ -100,7 +106,7 @@ fn to_file(hook: &document::Hook, report: &mut Report) -> Option<HookFile> {
     problems.is_empty().then_some(HookFile { name, content })
 }
 
-/// The settings as they are in a hook's file.
+/// Converts settings to the YAML mapping that is written to the hook file.
 fn group(
     hook: &document::Hook,
     settings: &[(&'static str, Setting)],
@@ -140,6 +146,7 @@ fn name(hook: &document::Hook, report: &mut Report) -> Option<String> {
     let Some(Located { value, position }) = &hook.name else {
         return report.reject(hook.position, "a hook has no name");
     };
+
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     let is_valid = value.bytes().all(is_allowed) && !value.starts_with(['.', '-']);
     if !is_valid || value.is_empty() || value.len() > 200 {

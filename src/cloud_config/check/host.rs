@@ -1,11 +1,11 @@
-//! `hostname` and `manage_etc_hosts`
+//! Validates `hostname` and `manage_etc_hosts`.
 
 use super::text::is_line;
 use crate::cloud_config::document::Located;
 use crate::cloud_config::merge::{Merged, to_host_name};
 use crate::cloud_config::report::{Report, quoted};
 
-/// The host name to set.
+/// Validates `hostname`, and returns the normalized name.
 pub(super) fn hostname(name: &Located<String>, report: &mut Report) -> Option<String> {
     const EXPECTED: &str = "expected at most 253 letters, digits, - and .";
     let text = name.value.trim();
@@ -16,6 +16,7 @@ pub(super) fn hostname(name: &Located<String>, report: &mut Report) -> Option<St
         let message = format!("hostname is {}, {EXPECTED}", quoted(text));
         return report.reject(name.position, message);
     }
+
     if value != text {
         let message = format!("hostname is {}, {EXPECTED}; {value} is used", quoted(text));
         report.warning(name.position, message);
@@ -23,13 +24,13 @@ pub(super) fn hostname(name: &Located<String>, report: &mut Report) -> Option<St
     Some(value)
 }
 
-/// The host name for `/etc/hosts`.
+/// Returns the host name to write to `/etc/hosts`, or `None` to leave that file alone.
 pub(super) fn hosts(merged: &Merged, report: &mut Report) -> Option<String> {
     let manage = merged.document.manage_etc_hosts.as_ref()?;
     match (manage.value.as_str(), &merged.hostname) {
         ("", _) => None,
         ("localhost", Some(name)) => Some(name.clone()),
-        // An image may have no host name yet.
+        // Skip the file without an error, because an image may have no host name yet.
         ("localhost", None) => None,
         (other, _) => {
             let message = format!("manage_etc_hosts is {}, expected localhost", quoted(other));

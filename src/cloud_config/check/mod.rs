@@ -1,7 +1,7 @@
 //! Verifies that everything in a document can be applied, before anything is changed.
 //!
-//! A part that cannot be applied is an error, and then there is no [`Checked`]. One that coreos-cloudinit applied although
-//! it will probably not have the intended effect is a warning.
+//! A setting that cannot be applied is an error, and no [`Checked`] is produced. A setting that coreos-cloudinit accepted,
+//! but that probably does not have the intended effect, is a warning.
 
 mod announce;
 mod checked;
@@ -25,7 +25,7 @@ pub use users::{KeyHolder, User};
 use super::merge::{HostState, Merged};
 use super::report::Report;
 
-/// Checks a document; `None` if the report has an error. `ssh_user` gets the keys at the top level.
+/// Validates a document. Returns `None` if `report` has an error. `ssh_user` receives the top-level SSH keys.
 pub fn check(
     merged: &Merged,
     host: &HostState,
@@ -48,6 +48,7 @@ pub fn check(
         units: units::check(&document.units, report),
         hooks: hooks::check(document, &host.hooks, report),
     };
+
     announce::warn_of_comments(document, &checked, report);
     conflicts::check(document, &checked, report);
     (!report.has_errors()).then_some(checked)

@@ -1,6 +1,6 @@
-//! Checks of texts that several sections share.
+//! String validation shared by several sections.
 
-/// Whether a text fits on one line of a file, or into one argument of a command.
+/// Returns whether `text` has no control characters, and so is safe as a line of a file or a command argument.
 pub(super) fn is_line(text: &str) -> bool {
     !text.chars().any(char::is_control)
 }

@@ -1,4 +1,4 @@
-//! `coreos.units`
+//! Validates `coreos.units`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,33 +7,33 @@ use crate::cloud_config::report::{Report, quoted, suggestion};
 use crate::config::nearest::nearest;
 use crate::config::sources::protection;
 
-/// A unit.
+/// A validated item of `coreos.units`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unit {
-    /// Its name: a file name without white space, so that systemctl takes it as one unit.
+    /// The unit's file name. It has no white space, so that systemctl takes it as one unit.
     pub name: String,
     /// The content of the unit file; `None` to keep an existing file.
     pub content: Option<String>,
-    /// Its drop-ins.
+    /// The drop-in files to write for the unit.
     pub drop_ins: Vec<DropIn>,
-    /// Whether it is masked.
+    /// Whether to mask the unit.
     pub mask: bool,
-    /// Whether it is enabled.
+    /// Whether to enable the unit.
     pub enable: bool,
     /// Whether unit file, mask and enablement last until the next boot only.
     pub runtime: bool,
-    /// The command to run for it.
+    /// The systemctl command to run for the unit.
     pub verb: Option<Verb>,
 }
 
 impl Unit {
-    /// Whether it is a file of systemd-networkd.
+    /// Returns whether this item is a configuration file of systemd-networkd.
     pub fn is_network(&self) -> bool {
         let endings = [".network", ".netdev", ".link"];
         endings.iter().any(|ending| self.name.ends_with(ending))
     }
 
-    /// The path of its unit file.
+    /// Returns the path of the unit file: below `/run` for a runtime unit, otherwise below `/etc`.
     pub fn path(&self) -> String {
         let top = if self.runtime { "run" } else { "etc" };
         let directory = if self.is_network() {
@@ -44,7 +44,7 @@ impl Unit {
         format!("/{top}/systemd/{directory}/{}", self.name)
     }
 
-    /// The path of a drop-in.
+    /// Returns the path of this unit's drop-in `name`.
     pub fn drop_in_path(&self, name: &str) -> String {
         format!("{}.d/{name}", self.path())
     }
@@ -53,9 +53,9 @@ impl Unit {
 /// A drop-in of a unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DropIn {
-    /// Its file name.
+    /// The file name within the unit's `.d` directory.
     pub name: String,
-    /// Its content.
+    /// The text of the drop-in file.
     pub content: String,
 }
 
@@ -74,7 +74,7 @@ pub enum Verb {
     TryRestart,
     /// Reload the unit if it supports that, otherwise restart it.
     ReloadOrRestart,
-    /// The same if the unit is running.
+    /// If the unit is running, reload it, or restart it if it does not support reloading.
     ReloadOrTryRestart,
 }
 
@@ -89,7 +89,7 @@ impl Verb {
         Self::ReloadOrTryRestart,
     ];
 
-    /// The command as a document writes it.
+    /// Returns the command's name in a cloud-config.
     pub fn word(self) -> &'static str {
         match self {
             Self::Start => "start",
@@ -102,7 +102,7 @@ impl Verb {
         }
     }
 
-    /// The command as systemctl(1) accepts it.
+    /// Returns the command's name in systemctl(1).
     pub fn systemctl_word(self) -> &'static str {
         match self {
             Self::ReloadOrTryRestart => "try-reload-or-restart",
@@ -115,7 +115,7 @@ impl Verb {
         }
     }
 
-    /// Whether it can start the unit, which fails if the unit is masked.
+    /// Returns whether this command can start the unit, which fails if the unit is masked.
     fn is_start(self) -> bool {
         match self {
             Self::Start | Self::Restart | Self::ReloadOrRestart => true,
@@ -148,6 +148,7 @@ pub(super) fn check(units: &[document::Unit], report: &mut Report) -> Vec<Unit> 
         .filter_map(|unit| Some((check_unit(unit, report)?, unit)))
         .collect();
     report_duplicates(&checked, report);
+
     let masked: BTreeSet<&str> = checked
         .iter()
         .filter(|(unit, _)| unit.mask)
@@ -174,6 +175,7 @@ pub(super) fn check(units: &[document::Unit], report: &mut Report) -> Vec<Unit> 
             report.error(written.position, message);
         }
     }
+
     checked.into_iter().map(|(unit, _)| unit).collect()
 }
 
@@ -197,6 +199,7 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         report.note(unit.position, "a unit has no name; ignored");
         return None;
     };
+
     let file_name = check_file_name(name, "a unit", report)?;
     if file_name.contains(['*', '?', '[']) {
         let message = format!(
@@ -205,10 +208,14 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         );
         return report.reject(name.position, message);
     }
+
     let suffix = file_name.rsplit_once('.').map_or("", |(_, suffix)| suffix);
     if !SUFFIXES.contains(&suffix) {
         let stem = file_name.strip_suffix(suffix).unwrap_or_default();
-        let known: Vec<String> = SUFFIXES.iter().map(|one| format!("{stem}{one}")).collect();
+        let known: Vec<String> = SUFFIXES
+            .iter()
+            .map(|valid| format!("{stem}{valid}"))
+            .collect();
         let suggestion = match nearest(suffix, SUFFIXES.iter().copied()) {
             Some(_) => suggestion(&file_name, known.iter().map(String::as_str)),
             None => String::new(),
@@ -219,6 +226,7 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         );
         report.warning(name.position, message);
     }
+
     let verb = match &unit.command {
         Some(command) if !command.value.is_empty() => Some(parse_verb(command, report)?),
         Some(_) | None => None,
@@ -227,6 +235,7 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         let message = format!("{file_name} is masked; its content is ignored");
         report.note(unit.position, message);
     }
+
     Some(Unit {
         name: file_name.clone(),
         content: unit
@@ -236,7 +245,7 @@ fn check_unit(unit: &document::Unit, report: &mut Report) -> Option<Unit> {
         drop_ins: unit
             .drop_ins
             .iter()
-            .filter_map(|one| check_drop_in(&file_name, one, report))
+            .filter_map(|drop_in| check_drop_in(&file_name, drop_in, report))
             .collect(),
         mask: unit.mask,
         enable: unit.enable,
@@ -250,6 +259,7 @@ fn check_drop_in(unit: &str, drop_in: &document::DropIn, report: &mut Report) ->
         report.warning(drop_in.position, "a drop-in has no name; ignored");
         return None;
     };
+
     let file_name = check_file_name(name, "a drop-in", report)?;
     let path = format!("{unit}.d/{file_name}");
     if let Some(message) = protection::describe_skipped_drop_in(&path, &drop_in.content) {
@@ -261,13 +271,14 @@ fn check_drop_in(unit: &str, drop_in: &document::DropIn, report: &mut Report) ->
         );
         report.warning(name.position, message);
     }
+
     Some(DropIn {
         name: file_name,
         content: drop_in.content.clone(),
     })
 }
 
-/// The name of one file in one directory.
+/// Returns `name` if it is a single path component without white space, and reports an error otherwise.
 fn check_file_name(name: &Located<String>, what: &str, report: &mut Report) -> Option<String> {
     let value = &name.value;
     let is_allowed = |c: char| !c.is_control() && !c.is_whitespace() && c != '/';

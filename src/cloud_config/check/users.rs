@@ -1,4 +1,4 @@
-//! `users` and `ssh_authorized_keys`
+//! Validates `users` and `ssh_authorized_keys`.
 
 use super::text::is_line;
 use crate::cloud_config::accounts::Accounts;
@@ -14,7 +14,7 @@ pub struct User {
     pub exists: bool,
     /// The password hash.
     pub password: Option<String>,
-    /// The other options of useradd(8).
+    /// The user's item in the document, which supplies the remaining options of useradd(8).
     pub details: document::User,
 }
 
@@ -50,18 +50,20 @@ pub(super) fn check(
             first.password = password.or(first.password.take());
             continue;
         }
+
         check_groups(&user, &checked, accounts, report);
         checked.push(user);
     }
     checked
 }
 
-/// useradd(8) accepts only existing groups: those of the host, and those created with an earlier user.
+/// Reports groups that useradd(8) would reject because they neither exist nor are created with an earlier user.
 fn check_groups(user: &User, before: &[User], accounts: &Accounts, report: &mut Report) {
-    // The groups of an existing user are kept; with --validate the groups of the host are not known.
+    // Skip existing users, whose groups are not changed, and runs such as --validate that do not know the host's groups.
     if user.exists || !accounts.are_known() {
         return;
     }
+
     let details = &user.details;
     let primary = details
         .primary_group
@@ -71,11 +73,12 @@ fn check_groups(user: &User, before: &[User], accounts: &Accounts, report: &mut 
         .groups
         .iter()
         .map(|group| (&group.value, group.position));
+
     for (group, position) in primary.chain(others) {
         let is_created = || {
             before
                 .iter()
-                .any(|one| creates_group(one) && one.name == *group)
+                .any(|earlier| creates_group(earlier) && earlier.name == *group)
         };
         if group.is_empty() || accounts.has_group_or_number(group) || is_created() {
             continue;
@@ -89,14 +92,14 @@ fn check_groups(user: &User, before: &[User], accounts: &Accounts, report: &mut 
     }
 }
 
-/// Whether a group of the same name is created with a user.
+/// Returns whether adding `user` also creates a group of the same name.
 fn creates_group(user: &User) -> bool {
     let details = &user.details;
-    let other = details
+    let has_primary_group = details
         .primary_group
         .as_ref()
         .is_some_and(|group| !group.is_empty());
-    !user.exists && !details.no_user_group && !other
+    !user.exists && !details.no_user_group && !has_primary_group
 }
 
 fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -> Option<User> {
@@ -104,15 +107,20 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
         report.note(user.position, "a user has no name; ignored");
         return None;
     };
+
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.$".contains(&byte);
-    if name.value.len() > 32 || !name.value.bytes().all(is_allowed) || name.value.starts_with('-') {
+    let is_valid = name.value.len() <= 32
+        && name.value.bytes().all(is_allowed)
+        && !name.value.starts_with('-');
+    if !is_valid {
         let message = format!(
             "{} is not a valid name of a user, expected at most 32 letters, digits, -, _, . and $",
             quoted(&name.value)
         );
         return report.reject(name.position, message);
     }
-    // In /etc/passwd a colon or a line break could add another user.
+
+    // Reject colons and line breaks, because they could inject another user into /etc/passwd.
     let texts = [
         &user.password,
         &user.gecos,
@@ -135,6 +143,7 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
             return report.reject(user.position, message);
         }
     }
+
     if let Some(home) = user
         .home
         .as_ref()
@@ -146,6 +155,7 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
         );
         return report.reject(home.position, message);
     }
+
     Some(User {
         name: name.value.clone(),
         exists: accounts.user(&name.value).is_some(),
@@ -154,7 +164,7 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
     })
 }
 
-/// The users who get SSH keys: those at the top level go to `ssh_user`, those of a user to that user.
+/// Returns the users who receive SSH keys, with their keys. The top-level keys go to `ssh_user`.
 pub(super) fn key_holders(
     document: &Document,
     accounts: &Accounts,
@@ -163,10 +173,8 @@ pub(super) fn key_holders(
 ) -> Vec<KeyHolder> {
     let mut holders = Vec::new();
     let top = keys(&document.ssh_authorized_keys, report);
-    if let Some(first) = document
-        .ssh_authorized_keys
-        .first()
-        .filter(|_| !top.is_empty())
+    if let Some(first) = document.ssh_authorized_keys.first()
+        && !top.is_empty()
     {
         holders.extend(holder(
             ssh_user,
@@ -177,12 +185,12 @@ pub(super) fn key_holders(
             report,
         ));
     }
+
     for user in &document.users {
         let keys = keys(&user.ssh_authorized_keys, report);
-        if let Some(name) = user
-            .name
-            .as_ref()
-            .filter(|name| !keys.is_empty() && !name.value.is_empty())
+        if let Some(name) = &user.name
+            && !keys.is_empty()
+            && !name.value.is_empty()
         {
             holders.extend(holder(
                 &name.value,
@@ -209,7 +217,8 @@ fn holder(
         "root" => String::from("/root"),
         _ => format!("/home/{name}"),
     };
-    let named = |user: &&document::User| user.name.as_ref().is_some_and(|one| one.value == name);
+    let named =
+        |user: &&document::User| user.name.as_ref().is_some_and(|login| login.value == name);
     let home = match (accounts.user(name), document.users.iter().find(named)) {
         (Some(account), _) => account.home.clone(),
         (None, Some(user)) => user
@@ -225,6 +234,7 @@ fn holder(
             return report.reject(position, message);
         }
     };
+
     Some(KeyHolder {
         user: String::from(name),
         home,
@@ -232,7 +242,7 @@ fn holder(
     })
 }
 
-/// The lines of the keys.
+/// Splits `texts` into one SSH key per non-empty line, and reports keys with control characters.
 fn keys(texts: &[Located<String>], report: &mut Report) -> Vec<String> {
     let mut keys = Vec::new();
     for text in texts {

@@ -20,6 +20,7 @@ pub(super) fn environments(
 ) -> BTreeMap<&'static str, BTreeMap<String, String>> {
     check_etcd(document, report);
     check_window(&document.locksmith, report);
+
     let mut environments = BTreeMap::new();
     for (service, section, variables) in [
         ("etcd.service", "coreos.etcd", &document.etcd),
@@ -35,7 +36,8 @@ pub(super) fn environments(
             environments.insert(service, values);
         }
     }
-    // An invalid window is passed on too: without it, the host would reboot at any time.
+
+    // Pass the reboot window on even if it is invalid, because without a window the host could reboot at any time.
     let mut window = environments
         .get("locksmithd.service")
         .cloned()
@@ -49,23 +51,30 @@ pub(super) fn environments(
 
 fn check_window(locksmith: &Variables, report: &mut Report) {
     let [start, length] = [START_VARIABLE, LENGTH_VARIABLE].map(|name| locksmith.values.get(name));
-    let texts = [start, length].map(|variable| variable.map_or("", |one| one.value.as_str()));
+    let texts =
+        [start, length].map(|variable| variable.map_or("", |variable| variable.value.as_str()));
     let Err(error) = RebootWindow::parse(texts[0], texts[1]) else {
         return;
     };
-    let start = start.filter(|_| !matches!(error, InvalidWindow::Length(_)));
-    if let Some(variable) = start.or(length) {
+
+    let invalid = if matches!(error, InvalidWindow::Length(_)) {
+        length
+    } else {
+        start.or(length)
+    };
+    if let Some(variable) = invalid {
         let message = format!("coreos.locksmith: {error}; this host will not reboot automatically");
         report.warning(variable.position, message);
     }
 }
 
-/// Names the secret if the host joins by `peers` and no option proves that it may. Only a note: the image may have the file.
+/// Adds a note if the host joins through `peers` without a peer secret or another way to authorize the join.
+/// This is not an error, because the image may already contain the secret.
 fn note_missing_proof(document: &Document, report: &mut Report) {
     let values = &document.etcd.values;
     let is_set = |name: &&str| {
         let variable = values.get(&format!("ETCD_{name}"));
-        variable.is_some_and(|one| !matches!(one.value.as_str(), "" | "false" | "off"))
+        variable.is_some_and(|variable| !matches!(variable.value.as_str(), "" | "false" | "off"))
     };
     let proofs = [
         "CLUSTER_SIZE",
@@ -79,6 +88,7 @@ fn note_missing_proof(document: &Document, report: &mut Report) {
         .write_files
         .iter()
         .filter_map(|file| file.path.as_ref());
+
     let is_remote = |peer| peer_address(peer).is_ok_and(|address| !address.is_loopback());
     let peers = values
         .get("ETCD_PEERS")
@@ -94,16 +104,17 @@ fn note_missing_proof(document: &Document, report: &mut Report) {
     }
 }
 
-/// Reports the values that etcd does not start with, in the words of etcd. They are passed on as they are.
+/// Reports the values that would prevent etcd from starting, using etcd's own messages. The values are not changed.
 fn check_etcd(document: &Document, report: &mut Report) {
     let etcd = &document.etcd;
-    let lookup = |name: &str| etcd.values.get(name).map(|one| one.value.clone());
+    let lookup = |name: &str| etcd.values.get(name).map(|variable| variable.value.clone());
     for (name, error) in find_invalid_variables(lookup) {
         if let Some(variable) = etcd.values.get(&name) {
             report.no_start(variable.position, error);
         }
     }
     note_missing_proof(document, report);
+
     for (name, variable) in &etcd.values {
         if variable.value.contains(HOSTNAME) && (name != NAME || document.is_etcd2) {
             let message = format!(
@@ -120,16 +131,18 @@ fn check_etcd(document: &Document, report: &mut Report) {
             report.warning(variable.position, message);
         }
     }
+
     if let Some(name) = etcd.values.get(NAME)
         && let Some(found) = [HOST_LABEL, "$HOSTNAME", "%l", "%q", "%b"]
             .into_iter()
-            .find(|one| name.value.contains(*one))
+            .find(|placeholder| name.value.contains(*placeholder))
     {
         let message =
             format!("{found} stays as it is written, so all hosts get the same name; use %H or %m");
         report.warning(name.position, message);
     }
-    // Other variables may be empty, which is the same as unset. This one overrides that of the unit.
+
+    // Report an empty data directory too: it does not count as unset, because it overrides the unit's default.
     if let Some(directory) = etcd.values.get("ETCD_DATA_DIR")
         && !directory.value.trim().starts_with('/')
     {
@@ -139,7 +152,8 @@ fn check_etcd(document: &Document, report: &mut Report) {
         );
         report.no_start(directory.position, message);
     }
-    // The document may have a unit of its own, without these restrictions.
+
+    // Skip the sandbox checks if the document replaces etcd.service, because its unit may have no sandbox.
     let is_replaced = |unit: &Unit| {
         let is_etcd = unit
             .name
@@ -154,16 +168,19 @@ fn check_etcd(document: &Document, report: &mut Report) {
     if document.units.iter().any(is_replaced) {
         return;
     }
+
     for (name, variable) in &etcd.values {
         let is_path =
             name == "ETCD_DATA_DIR" || name.ends_with("_FILE") && name != "ETCD_CPU_PROFILE_FILE";
-        if let Some(why) = sandbox::explain_hidden(Path::new(&variable.value)).filter(|_| is_path) {
+        if let Some(why) = sandbox::explain_hidden(Path::new(&variable.value))
+            && is_path
+        {
             report.no_start(variable.position, format!("{name}: {why}"));
         }
     }
 }
 
-/// The values that an environment variable can have. The others are reported.
+/// Returns the variables whose values are valid in a service's environment, and reports the rest as errors.
 pub(super) fn checked(
     variables: &Variables,
     section: &str,
@@ -177,6 +194,7 @@ pub(super) fn checked(
             );
             report.error(variable.position, message);
         }
+
         match quote::find_unfit(name, &variable.value) {
             None => {
                 values.insert(name.clone(), variable.value.clone());

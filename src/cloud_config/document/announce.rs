@@ -1,4 +1,4 @@
-//! `coreos.announce`
+//! Parses the items of `coreos.announce`.
 
 use crate::agent::announce::settings::{self, CHECKS, DELAYS, Kind, SECONDS, SETTINGS};
 use crate::agent::hook::Api;
@@ -12,7 +12,7 @@ use super::Variables;
 /// An item of `announce`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Announcement {
-    /// Its first line.
+    /// The position of the item's first line in the document.
     pub(crate) position: Position,
     /// The service to announce.
     pub(crate) unit: Option<Located<String>>,
@@ -20,7 +20,7 @@ pub(crate) struct Announcement {
     pub(crate) variables: Variables,
 }
 
-/// Reads an item. Any invalid key or value is an error: without its check, a broken service would be announced.
+/// Parses an item. Any invalid key or value is an error, because ignoring a health check could announce a broken service.
 pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
     const WHAT: &str = "an item of coreos.announce";
     let position = node.position.without_column();
@@ -28,6 +28,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
         let message = format!("{WHAT} must be a mapping with unit and value");
         return report.reject(position, message);
     }
+
     let mut item = Announcement {
         position,
         ..Announcement::default()
@@ -40,7 +41,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
                 position: entry.position,
             });
         } else if let Some((_, kind)) = SETTINGS.iter().find(|(known, _)| *known == name) {
-            // An invalid value has been reported, and is not missing as well.
+            // Store an invalid value as empty, so that it is not reported a second time as missing.
             let value = value(&entry, *kind, report).or(Some(String::new()));
             let variable = settings::variable(&name);
             item.variables.set(&variable, value, entry.position);
@@ -57,7 +58,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
     Some(item)
 }
 
-/// Returns a value as its variable has it.
+/// Validates a setting, and converts it to the value of its environment variable.
 fn value(entry: &Entry<'_>, kind: Kind, report: &mut Report) -> Option<String> {
     let what = format!("{} in coreos.announce", entry.written);
     let Value::Scalar { text, plain } = &entry.value.value else {
@@ -71,6 +72,7 @@ fn value(entry: &Entry<'_>, kind: Kind, report: &mut Report) -> Option<String> {
         };
         return report.reject(entry.position, message);
     };
+
     let expected = match kind {
         Kind::Text => return Some(text.clone()),
         Kind::Api if Api::from_name(text).is_some() => return Some(text.clone()),
@@ -87,16 +89,23 @@ fn value(entry: &Entry<'_>, kind: Kind, report: &mut Report) -> Option<String> {
             } else {
                 (CHECKS, "checks")
             };
+
             let number = parse_integer(text, *plain).and_then(|number| number.try_into().ok());
             let with_unit = duration::parse_whole(text, Unit::SECONDS).ok();
-            let number = number.or(with_unit.filter(|_| kind != Kind::Checks));
+            let number = if kind == Kind::Checks {
+                number
+            } else {
+                number.or(with_unit)
+            };
             if let Some(number) = number.filter(|number: &u64| range.contains(number)) {
                 return Some(number.to_string());
             }
+
             let (least, most) = range.into_inner();
             format!("a whole number of {unit} from {least} to {most}")
         }
     };
+
     let message = format!("{what} is {}, expected {expected}", quoted(text));
     report.reject(entry.position, message)
 }

@@ -1,5 +1,5 @@
-//! The parts of a document that become credentials of `etcd.service`: `secret`, `join-token` and `coreos.etcd-roles`. No
-//! finding quotes a secret.
+//! Parses the settings that become credentials of `etcd.service`: `secret`, `join-token` and `coreos.etcd-roles`.
+//! Diagnostics never include a secret.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 /// The text of each credential, by name.
 pub(in crate::cloud_config) type Credentials = BTreeMap<&'static str, Located<String>>;
 
-/// The keys of `coreos.etcd` that are no variables.
+/// The keys of `coreos.etcd` that become credentials instead of environment variables.
 pub(super) const KEYS: [&str; 2] = ["secret", "join_token"];
 
-/// Reads one of [`KEYS`]. A value that etcd refuses is written too, so that its status has the reason.
+/// Reads `secret` or `join-token`. An invalid value is kept, so that etcd's status shows why it refuses to start.
 pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
     let what = format!("coreos.etcd.{}", entry.written);
     let is_secret = entry.name == "secret";
@@ -31,6 +31,7 @@ pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, repo
     let Some(text) = lines.map(|lines| lines.join("\n")) else {
         return report.error(entry.position, format!("{what} is not text"));
     };
+
     let (name, problem) = if is_secret {
         (
             PEER_SECRET,
@@ -45,11 +46,13 @@ pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, repo
     if let Some(problem) = problem {
         report.no_start(entry.position, format!("{what}: {problem}"));
     }
-    let (value, position) = (format!("{}\n", text.trim_end()), entry.position);
+
+    let value = format!("{}\n", text.trim_end());
+    let position = entry.position;
     credentials.insert(name, Located { value, position });
 }
 
-/// Reads `coreos.etcd-roles`. The cluster takes its roles only once, so no part of them is ignored.
+/// Reads `coreos.etcd-roles`. Even a warning rejects the section, because the cluster imports its roles only once.
 pub(super) fn read_roles(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
     let mut findings = Report::default();
     let roles = roles::read(entry.value, &mut findings).into_iter();
@@ -60,21 +63,25 @@ pub(super) fn read_roles(entry: &Entry<'_>, credentials: &mut Credentials, repor
         );
     }
     report.append(findings);
+
     let roles = roles.map(|(name, role)| (name, json!({ "read": role.read, "write": role.write })));
-    let (value, position) = (format!("{:#}\n", roles.collect::<Json>()), entry.position);
+    let value = format!("{:#}\n", roles.collect::<Json>());
+    let position = entry.position;
     credentials.insert(ROLES, Located { value, position });
 }
 
 /// Checks the credentials against each other and against the options.
 pub(super) fn check(document: &Document, report: &mut Report) {
-    let (values, credentials) = (&document.etcd.values, &document.credentials);
+    let values = &document.etcd.values;
+    let credentials = &document.credentials;
     let has_token = credentials.contains_key(JOIN_TOKEN);
     let managed = values
         .get("ETCD_TLS")
         .filter(|mode| mode.value == "managed");
     let is_patterned = |text: &str| {
-        Secret::parse_list(text).is_ok_and(|all| !all.iter().all(Secret::looks_random))
+        Secret::parse_list(text).is_ok_and(|secrets| !secrets.iter().all(Secret::looks_random))
     };
+
     match (credentials.get(PEER_SECRET), managed) {
         (Some(secret), _) if has_token => report.error(
             secret.position,
@@ -92,10 +99,11 @@ pub(super) fn check(document: &Document, report: &mut Report) {
         }
         _ => {}
     }
+
     warn_if_unused(document, report);
 }
 
-/// Warns of a credential without the option that it needs. The image may set that option.
+/// Warns about a credential whose required option is missing. This is not an error, because the image may set the option.
 fn warn_if_unused(document: &Document, report: &mut Report) {
     for (credential, variable, message) in [
         (

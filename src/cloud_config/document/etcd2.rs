@@ -1,4 +1,4 @@
-//! `coreos.etcd2`: the options of etcd 2, as those of this etcd.
+//! Translates the etcd 2 options in `coreos.etcd2` to this daemon's environment variables.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::cloud_config::report::{Position, Report, quoted};
 use crate::config::etcd2::HONOURED;
 use crate::config::values::initial_cluster::{InitialCluster, split_members};
 
-/// Options with the same meaning: (name, variable, type).
+/// The etcd 2 options that map directly to a variable, as (option, variable, type).
 const SAME: &[(&str, &str, Kind)] = &[
     ("ca_file", "ETCD_CA_FILE", Kind::Text),
     ("cert_file", "ETCD_CERT_FILE", Kind::Text),
@@ -37,7 +37,7 @@ const SAME: &[(&str, &str, Kind)] = &[
     ("v3_addr", "ETCD_V3_ADDR", Kind::Text),
 ];
 
-/// Options that name URLs or members, and need each other.
+/// The URL and membership options, which are translated together because they depend on each other.
 const LINKED: &[&str] = &[
     "advertise_client_urls",
     "initial_advertise_peer_urls",
@@ -47,7 +47,7 @@ const LINKED: &[&str] = &[
     "listen_peer_urls",
 ];
 
-/// Options without an equivalent, which do not matter.
+/// The etcd 2 options that have no equivalent and are safe to ignore.
 const WITHOUT_EFFECT: &[&str] = &[
     "discovery_fallback",
     "initial_cluster_token",
@@ -61,17 +61,18 @@ const WITHOUT_EFFECT: &[&str] = &[
     "strict_reconfig_check",
 ];
 
-/// Options that this etcd cannot honour.
+/// The etcd 2 options that are rejected with an error when enabled.
 const REFUSED: &[&str] = &["discovery_srv", "force_new_cluster"];
 
-/// The port of clients in etcd 0.4, and that of peers.
+/// The default client port of etcd 0.4.
 const CLIENT_PORT: &str = ":4001";
+/// The default peer port of etcd 0.4.
 const PEER_PORT: &str = ":7001";
 
-/// Values by the names of their options.
+/// The value and position of each option, by option name.
 type Values = BTreeMap<String, (String, Position)>;
 
-/// Reads the section into variables of this etcd.
+/// Translates the `coreos.etcd2` section into `variables`.
 pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut Report) {
     const WHAT: &str = "coreos.etcd2";
     let mut values = Values::new();
@@ -97,6 +98,7 @@ pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut
             refuse_unknown(&entry, WHAT, &known, report);
         }
     }
+
     report_refused(&values, report);
     report_without_effect(&values, report);
     set_authorities(&values, variables, report);
@@ -118,6 +120,7 @@ fn report_refused(values: &Values, report: &mut Report) {
         let (value, position) = values.get(name)?;
         (!value.is_empty() && value != unset).then_some(*position)
     };
+
     if let Some(position) = given("discovery_srv", "") {
         let message = "discovery-srv is not supported; use discovery or initial-cluster";
         report.error(position, message);
@@ -137,7 +140,7 @@ fn report_without_effect(values: &Values, report: &mut Report) {
     }
 }
 
-/// Sets the CA of each port. Whatever is not a plain case is passed on, for etcd to honour or refuse.
+/// Sets the CA files of the client and peer ports. Ambiguous combinations are passed on for the daemon to validate.
 fn set_authorities(values: &Values, variables: &mut Variables, report: &mut Report) {
     for port in ["", "peer_"] {
         let find = |name: &str| {
@@ -158,10 +161,11 @@ fn set_authorities(values: &Values, variables: &mut Variables, report: &mut Repo
                 "false" | "f" | "no" | "n" | "off" | "0"
             )
         };
+
         let demand = find("client_cert_auth").filter(|(value, _)| !is_off(value));
         match (find("ca_file"), find("trusted_ca_file"), demand) {
             (Some(_), Some(trusted), _) => set("trusted_ca_file", trusted),
-            // etcd 2 requires certificates of clients only on request.
+            // Ignore the CA, because etcd 2 requires client certificates only with `client-cert-auth`.
             (None, Some((_, position)), None) if port.is_empty() => {
                 report.note(
                     *position,
@@ -196,57 +200,60 @@ fn set_addresses(values: &Values, variables: &mut Variables) {
         let mut port = String::from(port);
         if let Some((urls, position)) = values.get(advertised) {
             let address = choose(urls, &port);
-            if let Some((_, own)) = address.rsplit_once(':') {
-                port = format!(":{own}");
+            if let Some((_, advertised_port)) = address.rsplit_once(':') {
+                port = format!(":{advertised_port}");
             }
             variables.set(addr, Some(address), *position);
         }
+
         if let Some((urls, position)) = values.get(listen) {
             let has_certificate = variables
                 .values
                 .contains_key(&addr.replace("ADDR", "CERT_FILE"));
-            let mut all = urls
+            let mut addresses = urls
                 .split(',')
                 .map(|url| to_listen_address(url, has_certificate))
                 .collect::<Vec<_>>();
-            // Where the programs on this host look for it.
+
+            // Always listen on the default local client address, because programs on this host connect there.
             let local = ["0.0.0.0", "[::]", "127.0.0.1", "localhost"];
             let local = local.map(|host| format!("{host}{CLIENT_PORT}"));
-            let has_default = |all: &[String]| all.iter().any(|one| local.contains(one));
-            if listen == "listen_client_urls" && !has_default(&all) {
-                all.push(format!("127.0.0.1{CLIENT_PORT}"));
+            let has_default = addresses.iter().any(|address| local.contains(address));
+            if listen == "listen_client_urls" && !has_default {
+                addresses.push(format!("127.0.0.1{CLIENT_PORT}"));
             }
-            variables.set(bind_addr, Some(all.join(",")), *position);
+            variables.set(bind_addr, Some(addresses.join(",")), *position);
         }
     }
 }
 
-/// The address of the URL with this port if one is listed, else of the first.
+/// Returns the address of the first URL with `port`, falling back to the first URL in the list.
 fn choose(urls: &str, port: &str) -> String {
-    let mut all = urls.split(',').map(to_address);
-    let first = all.clone().next().unwrap_or_default();
-    all.find(|address| address.ends_with(port)).unwrap_or(first)
+    let mut addresses = urls.split(',').map(to_address);
+    let first = addresses.clone().next().unwrap_or_default();
+    addresses
+        .find(|address| address.ends_with(port))
+        .unwrap_or(first)
 }
 
-/// A URL as an address: `HOST:PORT`, with the scheme only for https.
+/// Converts a URL to `HOST:PORT`. An `https://` prefix is kept.
 fn to_address(url: &str) -> String {
     let url = url.trim().trim_end_matches('/');
     let address = url.strip_prefix("http://").unwrap_or(url);
     String::from(address)
 }
 
-/// Returns a URL to listen at as `HOST:PORT`. Without a certificate, `https` stays, so that etcd insists on one.
+/// Converts a listen URL to `HOST:PORT`. Without a certificate, `https://` is kept so that etcd demands a certificate.
 fn to_listen_address(url: &str, has_certificate: bool) -> String {
     let address = to_address(url);
-    String::from(
-        address
-            .strip_prefix("https://")
-            .filter(|_| has_certificate)
-            .unwrap_or(&address),
-    )
+    match address.strip_prefix("https://") {
+        Some(host_and_port) if has_certificate => String::from(host_and_port),
+        Some(_) | None => address,
+    }
 }
 
-/// Passes `initial-cluster-state: existing` on where the peers do not express it: it forbids founding a cluster.
+/// Validates `initial-cluster-state`. The value `existing`, which forbids creating a cluster, is passed on only with
+/// discovery, because a translated peer list already implies it.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {
@@ -281,6 +288,7 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     if variables.values.contains_key("ETCD_DISCOVERY") || text.trim().is_empty() {
         return;
     }
+
     let members = match split_members(text) {
         Ok(members) => members.into_iter(),
         Err(item) => {
@@ -288,7 +296,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
             return report.error(*position, message);
         }
     };
-    // Of several URLs, the one that the member advertises.
+
+    // If a member has several URLs, pick the URL that it will advertise, by the same rule as `set_addresses`.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {
@@ -298,18 +307,26 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
             *position,
         );
     }
-    let value = |name: &str| variables.values.get(name).map(|one| one.value.as_str());
+
+    let value = |name: &str| {
+        variables
+            .values
+            .get(name)
+            .map(|variable| variable.value.as_str())
+    };
     let is_own = |address: &String| Some(address.as_str()) == value("ETCD_PEER_ADDR");
-    let Some((own, address)) = members.find_own(value("ETCD_NAME"), is_own) else {
+    let Some((local_member, address)) = members.find_own(value("ETCD_NAME"), is_own) else {
         let message = "initial-cluster has neither the name nor the peer address of this member; add it, or correct name";
         return report.error(*position, message);
     };
+
     let joins = values
         .get("initial_cluster_state")
         .is_some_and(|(state, _)| state == "existing");
-    let Some(list) = members.to_static_list(own, joins, String::clone) else {
+    let Some(list) = members.to_static_list(local_member, joins, String::clone) else {
         return;
     };
+
     if value("ETCD_PEER_ADDR").is_none() {
         variables.set("ETCD_PEER_ADDR", Some(address.clone()), *position);
     }

@@ -1,4 +1,4 @@
-//! `write_files`
+//! Parses the items of `write_files`.
 
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};
@@ -6,17 +6,17 @@ use crate::cloud_config::report::{Position, Report};
 /// An item of `write_files`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileEntry {
-    /// Its first line.
+    /// The position of the item's first line in the document.
     pub position: Position,
     /// The path of the file.
     pub path: Option<Located<String>>,
     /// The content, still encoded; `None` for an empty file.
     pub content: Option<Located<Vec<u8>>>,
-    /// The encoding of the content.
+    /// The encoding of the content, such as `base64` or `gzip`.
     pub encoding: Option<Located<String>>,
-    /// The permissions, octal.
+    /// The file mode in octal digits, such as `0644`.
     pub permissions: Option<Located<String>>,
-    /// `user` or `user:group`, by name or by number.
+    /// The owner as `user` or `user:group`, by name or by number.
     pub owner: Option<Located<String>>,
 }
 
@@ -32,6 +32,7 @@ pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
     if !node.is_map() {
         return None;
     }
+
     for entry in entries {
         let part = match entry.name.as_str() {
             "path" => &mut file.path,
@@ -50,6 +51,7 @@ pub(crate) fn parse(node: &Node, report: &mut Report) -> Option<FileEntry> {
                 continue;
             }
         };
+
         let value = entry.text(&format!("the {} of a file", entry.name), report);
         *part = value.or(part.take());
     }

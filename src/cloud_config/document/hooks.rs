@@ -1,47 +1,47 @@
 //! `coreos.exec-watch`: commands to run when a key changes.
 //!
 //! The schema is that of hook files. A cloud-config is more lenient (YAML 1.1, `_` for `-`, merge keys, unknown keys
-//! ignored), so each hook is first normalized to the nodes of its file.
+//! ignored), so each hook is normalized to the syntax of a hook file before it is validated.
 
 use crate::agent::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 use crate::util::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};
 
-/// The keys without which a command runs as root, or a file is open to all.
+/// The security settings that must never be ignored: without them a command runs as root, or a file is world-readable.
 const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
 /// An item of `exec-watch`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hook {
-    /// Its first line.
+    /// The position of the item's first line in the document.
     pub position: Position,
     /// The name of the hook and of its file.
     pub name: Option<Located<String>>,
-    /// The settings by the keys of a hook file; a later one overrides an earlier one.
+    /// The settings as (hook file key, value) pairs. If a key is repeated, the last value wins.
     pub settings: Vec<(&'static str, Setting)>,
 }
 
 /// The value of one key of a hook file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Setting {
-    /// A boolean.
+    /// A setting that is on or off.
     Bool(bool),
-    /// A text.
+    /// A single string, such as a key or a shell command.
     Text(String),
     /// A number, as it is written.
     Number(Located<String>),
-    /// A list of texts.
+    /// A list of strings, such as the arguments of a command.
     List(Vec<String>),
-    /// Texts by name.
+    /// The names and values of environment variables.
     Map(Vec<(String, String)>),
-    /// Settings inside of this one.
+    /// A nested mapping of settings.
     Group(Vec<(&'static str, Setting)>),
-    /// A list of such groups.
+    /// A list of nested mappings, such as the templates of a hook.
     Groups(Vec<Setting>),
 }
 
-/// A value as the schema checks it, and as it is written to the hook file.
+/// A value in two forms: a YAML node for schema validation, and the setting to write to the hook file.
 type Normalized<T = Setting> = (Node, T);
 
 pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
@@ -49,12 +49,14 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
     if !node.is_map() {
         return None;
     }
+
     let names = entries.extract_if(.., |entry| entry.name == "name");
     let name = names
         .filter_map(|entry| entry.text("the name of a hook", report))
         .last();
     let known: Vec<_> = shapes(HOOK_KEYS).chain([("name", Shape::Text)]).collect();
     let (mapping, settings) = settings(node, &entries, "a hook", &known, report);
+
     let position = node.position.without_column();
     let shown = name.as_ref().map_or("without a name", |name| &name.value);
     let checked = hook::from_node(&mapping);
@@ -66,6 +68,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Hook> {
         let line = problem.line.map_or(position, Position::line);
         report.error(line, format!("hook {shown}: {problem}"));
     }
+
     problems.is_empty().then_some(Hook {
         position,
         name,
@@ -97,6 +100,7 @@ fn settings(
             );
             return report.reject(entry.position, message);
         }
+
         let Some(&(key, shape)) = known
             .iter()
             .find(|(key, _)| key.replace('-', "_") == entry.name)
@@ -104,6 +108,7 @@ fn settings(
             entry.report_unknown(what, &names, report);
             return None;
         };
+
         let (value, setting) = setting(
             shape,
             entry,
@@ -112,6 +117,7 @@ fn settings(
         )?;
         Some(((scalar(entry.position, key, false), value), (key, setting)))
     });
+
     let (pairs, settings) = pairs.unzip();
     (with_value(node, Value::Map(pairs)), settings)
 }
@@ -127,7 +133,9 @@ fn group(
 }
 
 fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> Option<Normalized> {
-    let (node, position) = (entry.value, entry.position);
+    let node = entry.value;
+    let position = entry.position;
+
     Some(match shape {
         Shape::Variables => variables(node, what, report),
         Shape::Group(known) => group(node, what, known, report),
@@ -158,7 +166,7 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // A plain mode without a leading zero is a decimal number, which the schema refuses.
+            // Treat an unquoted mode without a leading zero as a decimal number, so that the schema rejects it.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);
@@ -184,6 +192,7 @@ fn variables(node: &Node, what: &str, report: &mut Report) -> Normalized {
         let [name, text] = [entry.written, &value].map(|text| scalar(entry.position, text, false));
         Some(((name, text), (entry.written.to_owned(), value)))
     });
+
     let (pairs, variables) = pairs.unzip();
     (with_value(node, Value::Map(pairs)), Setting::Map(variables))
 }

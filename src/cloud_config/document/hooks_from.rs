@@ -6,17 +6,17 @@ use crate::agent::hook::parse_opt_in;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report};
 
-/// What a document says of hooks from keys.
+/// The `coreos.hooks-from` setting, which lets a host run hooks that are stored in keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::cloud_config) enum HooksFrom {
     /// The section is not selected in this run.
     #[default]
     Skipped,
-    /// The document has no such section.
+    /// The document has no `coreos.hooks-from` section.
     Absent,
-    /// The list at this position is empty.
+    /// The section, at the given position, lists no prefixes.
     Empty(Position),
-    /// The host opts in with this content of its file.
+    /// The section lists prefixes. Holds the content of the opt-in file to write.
     OptIn(String),
 }
 
@@ -43,7 +43,7 @@ pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
     HooksFrom::OptIn(text)
 }
 
-/// Returns the API and the prefixes, or `None` if the section has neither form.
+/// Returns the API and the prefixes, or `None` if the section is malformed.
 fn read_settings(section: &Node) -> Option<(&str, Vec<&str>)> {
     let has_unknown_key = section.other_keys(&["api", "prefixes"]).next().is_some();
     if has_unknown_key || section.find_duplicate().is_some() {

@@ -6,7 +6,7 @@ use crate::cloud_config::report::{Report, quoted};
 use crate::config::sources::protection::{self, is_security_key};
 use crate::util::nearest::nearest;
 
-/// Reports the security settings of `root` that `document`, which was read from it, does not have.
+/// Reports the security settings that appear in the YAML tree `root` but were not parsed into `document`.
 pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     let top = root.quiet_entries();
     let coreos = top.iter().filter(|entry| entry.name == "coreos");
@@ -16,11 +16,14 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     let used = if document.is_etcd2 { "etcd2" } else { "etcd" };
     let read = sections
         .iter()
-        .filter(|one| one.name == "etcd" || one.name == used);
+        .filter(|section| section.name == "etcd" || section.name == used);
     let mut search = Search {
-        options: read.flat_map(|one| one.value.quiet_entries()).collect(),
+        options: read
+            .flat_map(|section| section.value.quiet_entries())
+            .collect(),
         report,
     };
+
     for option in &search.options {
         let texts = option.value.children().chain([option.value]);
         if let Some(message) = texts
@@ -30,29 +33,37 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
             search.report.error(option.position, message);
         }
     }
+
     search.search_foreign(root, true);
-    for entry in top.iter().filter(|_| !sections.is_empty()) {
-        if sections
+    if sections.is_empty() {
+        return;
+    }
+
+    for entry in &top {
+        let is_anchor = sections
             .iter()
             .chain(&search.options)
-            .any(|one| is_anchor_of(entry, one))
-        {
+            .any(|later| is_anchor_of(entry, later));
+        if is_anchor {
             continue;
         }
-        // With a mapping it is a section of another tool.
-        if !entry.value.is_map() && entry.name != "proxy" || entry.name == "etcd_roles" {
+
+        // Skip top-level mappings other than `etcd-roles`, because they are sections of other tools.
+        let may_be_option = !entry.value.is_map() && entry.name != "proxy";
+        if may_be_option || entry.name == "etcd_roles" {
             search.check_key(entry);
         }
     }
+
     for section in &sections {
         search.search_section(section);
     }
 }
 
-/// Tells whether a top-level entry only defines the value of a later one.
+/// Returns whether the top-level `entry` serves as a YAML anchor for the value of `later`.
 fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
     let is_same = match entry.value.scalar() {
-        // An alias has the position of its anchor.
+        // Compare positions, because the parser gives an alias the position of its anchor.
         Some(_) => later.value.position == entry.value.position,
         None => entry.name == later.name,
     };
@@ -66,7 +77,7 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Searches a part of the document that other tools read for a section of ours that has slipped into it.
+    /// Searches the sections of other tools for a misplaced `coreos`, `etcd` or `etcd2` section.
     fn search_foreign(&mut self, node: &Node, is_top: bool) {
         let entries = node.nested_entries();
         let is_coreos =
@@ -74,14 +85,18 @@ impl Search<'_> {
         let is_beside_coreos = is_top
             || entries
                 .iter()
-                .any(|one| is_coreos(one) && one.value.value == Value::Null);
+                .any(|entry| is_coreos(entry) && entry.value.value == Value::Null);
+
         for entry in &entries {
-            if is_top && node.is_map() && entry.name == "coreos" && entry.value.is_map() {
+            let is_correctly_placed =
+                is_top && node.is_map() && entry.name == "coreos" && entry.value.is_map();
+            if is_correctly_placed {
                 continue;
             }
-            if is_coreos(entry)
-                || is_beside_coreos && matches!(entry.name.as_str(), "etcd" | "etcd2")
-            {
+
+            let is_unindented_etcd =
+                is_beside_coreos && matches!(entry.name.as_str(), "etcd" | "etcd2");
+            if is_coreos(entry) || is_unindented_etcd {
                 self.search(entry.value);
             } else {
                 self.search_foreign(entry.value, false);
@@ -91,9 +106,9 @@ impl Search<'_> {
 
     fn search_section(&mut self, section: &Entry<'_>) {
         match section.name.as_str() {
-            // Its keys are names of roles, and it ignores none.
+            // Skip `etcd-roles`, because its keys are arbitrary role names and its parser ignores nothing.
             "etcd_roles" => {}
-            // Beside `coreos.etcd` it is ignored as a whole, and its certificates have a check of their own.
+            // Check `etcd2`, because it is ignored if `coreos.etcd` exists. `refuse_ignored_tls` checks its certificates.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {
@@ -119,7 +134,7 @@ impl Search<'_> {
     }
 
     fn search(&mut self, node: &Node) {
-        // The variables of a hook have any names.
+        // Skip `environment`, because a hook's variables may be named like security settings.
         for entry in node
             .nested_entries()
             .iter()
@@ -131,11 +146,11 @@ impl Search<'_> {
     }
 
     fn check_key(&mut self, entry: &Entry<'_>) {
-        // An alias may have brought it to the right place too.
+        // Accept a setting that also appears in the right place, because it may be the anchor of a YAML alias.
         let is_read = || {
-            self.options
-                .iter()
-                .any(|one| one.name == entry.name && one.value.scalar() == entry.value.scalar())
+            self.options.iter().any(|option| {
+                option.name == entry.name && option.value.scalar() == entry.value.scalar()
+            })
         };
         if entry.name == "etcd_roles" {
             self.refuse(entry, "directly below coreos");
@@ -156,13 +171,19 @@ impl Search<'_> {
     }
 }
 
-/// Reports each text in `coreos.units` that sets a security variable of etcd, and is no content of a unit or a drop-in.
+/// Reports each string in `coreos.units` that sets a security variable of etcd but would not be written to any file.
 pub(super) fn check_units(node: &Node, document: &Document, report: &mut Report) {
-    let mut contents = document.units.iter().flat_map(|unit| {
-        let drop_ins = unit.drop_ins.iter().filter(|one| one.name.is_some());
-        let texts = drop_ins.map(|one| &one.content).chain(&unit.content);
-        texts.filter(|_| unit.name.is_some())
+    let named_units = document.units.iter().filter(|unit| unit.name.is_some());
+    let mut contents = named_units.flat_map(|unit| {
+        let drop_ins = unit
+            .drop_ins
+            .iter()
+            .filter(|drop_in| drop_in.name.is_some());
+        drop_ins
+            .map(|drop_in| &drop_in.content)
+            .chain(&unit.content)
     });
+
     if let Value::Scalar { text, .. } = &node.value
         && let Some(name) = text.lines().find_map(protection::find_variable)
         && !contents.any(|content| content == text)
@@ -172,6 +193,7 @@ pub(super) fn check_units(node: &Node, document: &Document, report: &mut Report)
         );
         report.error(node.position.without_column(), message);
     }
+
     for child in node.children() {
         check_units(child, document, report);
     }

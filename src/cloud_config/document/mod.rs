@@ -1,6 +1,6 @@
-//! The sections of a document as they are written; only the kinds of the values are checked.
+//! Parses the sections of a cloud-config. Values are checked for their type here, and validated further in `check`.
 //!
-//! A value of the wrong kind and an unknown key are ignored with a warning; the rest is used. A security setting is
+//! A value of the wrong type and an unknown key are ignored with a warning; the rest is used. A security setting is
 //! never ignored.
 
 mod announce;
@@ -31,44 +31,44 @@ use super::report::{Report, quoted, suggestion};
 use super::substitute;
 use crate::config::nearest::nearest;
 
-/// A document as it is written.
+/// A parsed cloud-config, before defaults are merged in and values are validated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
-    /// `hostname`
+    /// The host name to set.
     pub hostname: Option<Located<String>>,
-    /// `manage_etc_hosts`
+    /// The policy for `/etc/hosts`. The only supported value is `localhost`.
     pub manage_etc_hosts: Option<Located<String>>,
-    /// `ssh_authorized_keys`
+    /// The top-level SSH keys, for the user selected by `--ssh-user`.
     pub ssh_authorized_keys: Vec<Located<String>>,
-    /// `users`
+    /// The users to create or update.
     pub users: Vec<User>,
-    /// `write_files`
+    /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
     /// The paths in `write_files`, if that section is left to cloud-init.
     pub(super) foreign_files: Vec<Located<String>>,
-    /// `coreos.etcd`, or the options of `coreos.etcd2` as those of etcd.
+    /// The daemon's variables, from `coreos.etcd` or translated from `coreos.etcd2`.
     pub etcd: Variables,
-    /// `coreos.etcd2`, until the whole document is read.
+    /// The variables from `coreos.etcd2`, held here until parsing shows whether `coreos.etcd` overrides them.
     pub(super) etcd2: Variables,
-    /// Its findings, which do not matter if it is ignored.
+    /// The diagnostics for `coreos.etcd2`, which are reported only if that section is used.
     pub(super) etcd2_report: Report,
-    /// Whether `etcd` has the options of `coreos.etcd2`.
+    /// Whether the `etcd` field was filled from `coreos.etcd2`.
     pub(super) is_etcd2: bool,
     /// The secret, the join token and the roles.
     pub(super) credentials: Credentials,
-    /// `coreos.fleet`
+    /// The environment variables from `coreos.fleet`.
     pub fleet: Variables,
-    /// `coreos.flannel`
+    /// The environment variables from `coreos.flannel`.
     pub flannel: Variables,
-    /// `coreos.locksmith`
+    /// The environment variables from `coreos.locksmith`.
     pub locksmith: Variables,
-    /// `coreos.units`
+    /// The systemd units from `coreos.units`.
     pub units: Vec<Unit>,
-    /// `coreos.exec-watch`; `None` if that section is not selected.
+    /// The hooks from `coreos.exec-watch`; `None` if `--sections` excludes that section.
     pub hooks: Option<Vec<Hook>>,
-    /// `coreos.hooks-from`
+    /// The opt-in to hooks stored in keys, from `coreos.hooks-from`.
     pub(super) hooks_from: HooksFrom,
-    /// `coreos.announce`; `None` if that section is not selected.
+    /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
     pub(super) announcements: Option<Vec<Announcement>>,
 }
 
@@ -106,11 +106,11 @@ const COREOS: &[&str] = &[
 /// Sections below `coreos` that this program does not support.
 const UNSUPPORTED: &[&str] = &["oem", "update"];
 
-/// The sections to apply.
+/// The sections selected by `--sections`. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sections(Option<Vec<String>>);
 
-/// The error for a name that is not that of a section.
+/// The error for an unknown section name in `--sections`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown section {}{}", quoted(.name), suggest_section(.name))]
 pub struct UnknownSection {
@@ -119,18 +119,19 @@ pub struct UnknownSection {
 
 fn suggest_section(name: &str) -> String {
     let below: Vec<String> = COREOS.iter().map(|name| format!("coreos.{name}")).collect();
-    // `etcd` alone is a section below coreos.
+    // Add a missing `coreos.` prefix, so that the suggestion for `etcd` is `coreos.etcd`.
     let prefix = if COREOS.contains(&name) {
         "coreos."
     } else {
         ""
     };
+
     let known = TOP.iter().copied().chain(below.iter().map(String::as_str));
     suggestion(&format!("{prefix}{name}"), known)
 }
 
 impl Sections {
-    /// The sections with names such as `coreos`, `write_files` or `coreos.units`, spelled with `-` or `_`.
+    /// Selects sections by names such as `coreos`, `write_files` or `coreos.units`, spelled with `-` or `_`.
     ///
     /// # Errors
     ///
@@ -155,20 +156,21 @@ impl Sections {
 
     pub(super) fn has_top(&self, name: &str) -> bool {
         self.0.as_ref().is_none_or(|chosen| {
-            let covers = |one: &String| one.split('.').next() == Some(name);
+            let covers = |selected: &String| selected.split('.').next() == Some(name);
             chosen.iter().any(covers)
         })
     }
 
     fn has_coreos(&self, name: &str) -> bool {
         self.0.as_ref().is_none_or(|chosen| {
-            let covers =
-                |one: &String| one == "coreos" || one.strip_prefix("coreos.") == Some(name);
+            let covers = |selected: &String| {
+                selected == "coreos" || selected.strip_prefix("coreos.") == Some(name)
+            };
             chosen.iter().any(covers)
         })
     }
 
-    /// Whether all sections are selected; only then unknown ones are reported.
+    /// Returns whether all sections are selected. Unknown sections are reported only in that case.
     fn are_all(&self) -> bool {
         self.0.is_none()
     }
@@ -188,6 +190,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
     if node.value == Value::Null {
         return document;
     }
+
     for entry in node.entries("the document", report) {
         if !TOP.contains(&entry.name.as_str()) {
             if sections.has_top("coreos") && nearest(&entry.name, ["coreos"]).is_some() {
@@ -206,6 +209,7 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
             document.read_top(&entry, sections, report);
         }
     }
+
     document.use_etcd2(report);
     credentials::check(&document, report);
     if sections.has_coreos("etcd") {
@@ -226,6 +230,7 @@ impl Document {
             report_invalid(entry, report);
             report_unknown_addresses(entry, report);
         }
+
         match entry.name.as_str() {
             "coreos" => {
                 for entry in entry.value.entries("coreos", report) {
@@ -300,12 +305,14 @@ impl Document {
         }
     }
 
-    /// Uses the options of `coreos.etcd2` for etcd, unless the document has those of `coreos.etcd`.
+    /// Uses the options from `coreos.etcd2`, unless the document also sets options in `coreos.etcd`.
     fn use_etcd2(&mut self, report: &mut Report) {
         let etcd2 = std::mem::take(&mut self.etcd2);
         let found = std::mem::take(&mut self.etcd2_report);
+
         if !self.etcd.is_set {
-            (self.etcd, self.is_etcd2) = (etcd2, true);
+            self.etcd = etcd2;
+            self.is_etcd2 = true;
             report.append(found);
         } else if let Some(variable) = etcd2.values.values().next() {
             let message = "coreos.etcd2 is ignored because the document has coreos.etcd";
@@ -315,7 +322,7 @@ impl Document {
     }
 }
 
-/// Reports each scalar that does not match its tag.
+/// Reports each scalar that does not match its YAML tag.
 fn report_invalid(entry: &Entry<'_>, report: &mut Report) {
     let mut parts = vec![entry.value];
     while let Some(node) = parts.pop() {
@@ -328,7 +335,7 @@ fn report_invalid(entry: &Entry<'_>, report: &mut Report) {
     }
 }
 
-/// Reports each address variable without a known address: its value would be incomplete.
+/// Reports each value that uses a variable such as `$private_ipv4` whose address is unknown.
 fn report_unknown_addresses(entry: &Entry<'_>, report: &mut Report) {
     let mut parts = vec![entry.value];
     while let Some(node) = parts.pop() {
@@ -338,7 +345,8 @@ fn report_unknown_addresses(entry: &Entry<'_>, report: &mut Report) {
             Value::Map(pairs) => parts.extend(pairs.iter().flat_map(|(key, value)| [key, value])),
             Value::Scalar { text, .. } => {
                 if let Some(kind) = substitute::find_unknown(text) {
-                    let (name, variable) = (kind.name(), kind.variable());
+                    let name = kind.name();
+                    let variable = kind.variable();
                     let message = format!(
                         "${name} is not known; set {variable} in the environment or in /etc/environment, or \
                          use --detect-addresses"

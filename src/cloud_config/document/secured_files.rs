@@ -1,5 +1,6 @@
-//! The items of `write_files` on which the protection of etcd depends. They are checked even where cloud-init writes them,
-//! since it skips what it does not understand: without its CA, a member would accept every client.
+//! Checks the items of `write_files` that etcd's security depends on, even if cloud-init writes them.
+//!
+//! cloud-init skips items that it does not understand, and a member without its CA file would accept every client.
 
 use super::Document;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
@@ -11,16 +12,17 @@ use crate::config::validate::proxy::parse_mode;
 use crate::config::{OWN_FOLDER, UNIT_DATA_DIR};
 use crate::util::nearest::nearest;
 
-/// Reports the files of etcd that would not be written, or not with their permissions. `is_applied` tells whether this program
-/// writes them.
+/// Reports security-relevant files that would be skipped or written with the wrong permissions.
+/// `is_applied` is true if this program, rather than cloud-init, applies `write_files`.
 pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
     let mut is_of_etcd = false;
     for item in list_items(root) {
-        // An item without a path is the rest of the one before it.
+        // Treat an item without a path as part of the previous item, because a stray `-` may have split them.
         let path = find_path(item);
         is_of_etcd = path
             .as_ref()
             .map_or(is_of_etcd, |path| is_protective(&path.value));
+
         if let Some(path) = &path
             && let Some(content) = item.get("content").and_then(Node::scalar)
             && let Some(message) =
@@ -35,28 +37,37 @@ pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
             check_item(item, report);
         }
     }
+
     check_paths(root, root, &list_paths(root), report);
 }
 
-/// Reports the credentials that are left to cloud-init and are missing at the first start of a member. Later an operator may
-/// have removed them.
+/// Reports the credentials that cloud-init should have written but that are missing. This applies only before a member's
+/// first start, because an operator may remove credentials later.
 pub(in crate::cloud_config) fn check_written(
     document: &Document,
     read_file: &dyn Fn(&str) -> Option<String>,
     report: &mut Report,
 ) {
     let exists = |path: &str| read_file(path).is_some();
-    let option = |name: &str| document.etcd.values.get(name).map(|one| one.value.as_str());
+    let option = |name: &str| {
+        document
+            .etcd
+            .values
+            .get(name)
+            .map(|variable| variable.value.as_str())
+    };
     let data = option("ETCD_DATA_DIR").unwrap_or(UNIT_DATA_DIR);
     let has_data =
         exists(&format!("{data}/member")) || exists(&format!("{data}/{OWN_FOLDER}/member"));
     let is_worker =
         option("ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
-    // Without either, the document is only being validated, or written into an image.
+
+    // Check only a booted host, because cloud-init has not run during validation or an image build.
     let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
     if has_data || is_worker || !is_booted {
         return;
     }
+
     for Located {
         value: path,
         position,
@@ -94,7 +105,7 @@ pub(in crate::cloud_config) fn list_items(root: &Node) -> Vec<&Node> {
         .collect()
 }
 
-/// Tells whether a file has options, certificates or secrets of etcd, as opposed to a script or a template.
+/// Returns whether `path` looks like a file of etcd options, certificates or secrets, as opposed to a script or a template.
 fn is_protective(path: &str) -> bool {
     const SIGNS: &str = "credstore default/ sysconfig/ hooks.d/ etcd.conf client.conf .env .service .crt .pem key pass secret token";
     path.contains("etcd") && SIGNS.split(' ').any(|sign| path.contains(sign))
@@ -120,27 +131,30 @@ fn check_item(item: &Node, report: &mut Report) {
         let Some(meant) = nearest(&name, ["permissions", "owner", "content"]).or(synonym) else {
             continue;
         };
-        if meant != entry.name && item.get(meant).is_none()
-            || matches!(entry.value.value, Value::List(_) | Value::Map(_))
-        {
+
+        let is_misspelled = meant != entry.name && item.get(meant).is_none();
+        let is_collection = matches!(entry.value.value, Value::List(_) | Value::Map(_));
+        if is_misspelled || is_collection {
             let message =
                 format!("the file would be written without its {meant}; write {meant}: TEXT");
             report.error(entry.position, message);
         }
     }
+
     if let Some(position) = item.find_swallowed_mode("permissions") {
         let message = "the last line of this text sets permissions; indent it like path, or set the permissions of the file too";
         report.error(position, message);
     }
 }
 
-/// Reports each `path` below `node` that is meant for a file of etcd which is not among the `written` ones.
+/// Reports each `path` key below `node` that names an etcd configuration or credential file missing from `written`.
 fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &mut Report) {
     let entries = node.nested_entries();
-    // Other tools may name these paths too.
+    // Check only mappings that look like a file item, because other tools' sections may mention the same paths.
     let is_file = entries
         .iter()
-        .any(|one| matches!(one.name.as_str(), "content" | "source" | "permissions"));
+        .any(|entry| matches!(entry.name.as_str(), "content" | "source" | "permissions"));
+
     for entry in entries {
         if is_file
             && let Some(meant) = find_meant(root, &entry)
@@ -157,7 +171,7 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
     }
 }
 
-/// Returns the file of etcd that an entry names as a path, despite one typing error.
+/// Returns the etcd configuration or credential file that a `path` entry names. A credential's path may contain one typo.
 fn find_meant(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,
@@ -177,12 +191,13 @@ fn find_meant(root: &Node, entry: &Entry<'_>) -> Option<String> {
     if [SYSTEM_PATH, "/etc/default/etcd"].contains(&given) {
         return Some(given.to_owned());
     }
+
     let names = credentials::list_names().into_iter();
     let mut paths = names.map(|name| format!("{CREDENTIAL_STORE}{name}"));
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // A drop-in may load a credential from a file of another name.
+    // Do not assume a typo if the document contains `:PATH`, because a drop-in may load the credential from that path.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

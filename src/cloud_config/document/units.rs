@@ -1,4 +1,4 @@
-//! `coreos.units`
+//! Parses the items of `coreos.units`.
 
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};
@@ -6,7 +6,7 @@ use crate::cloud_config::report::{Position, Report};
 /// An item of `units`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// Its first line.
+    /// The position of the item's first line in the document.
     pub position: Position,
     /// The name of the unit, such as `etcd.service`.
     pub name: Option<Located<String>>,
@@ -27,11 +27,11 @@ pub struct Unit {
 /// An item of `drop-ins`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DropIn {
-    /// Its first line.
+    /// The position of the item's first line in the document.
     pub position: Position,
-    /// The file name.
+    /// The file name within the unit's `.d` directory.
     pub name: Option<Located<String>>,
-    /// The content.
+    /// The text of the drop-in file.
     pub content: String,
 }
 
@@ -49,6 +49,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Unit> {
     if !node.is_map() {
         return None;
     }
+
     for entry in entries {
         let what = format!("the {} of a unit", entry.name);
         match entry.name.as_str() {
@@ -75,6 +76,7 @@ fn drop_in(node: &Node, report: &mut Report) -> DropIn {
         position: node.position.without_column(),
         ..DropIn::default()
     };
+
     for entry in node.entries(WHAT, report) {
         match entry.name.as_str() {
             "name" => drop_in.name = entry.text("the name of a drop-in", report).or(drop_in.name),

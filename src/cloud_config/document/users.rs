@@ -1,34 +1,34 @@
-//! `users`
+//! Parses the items of `users`.
 
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};
 
-/// An item of `users`. Of a user that exists, only the password and the keys are changed.
+/// An item of `users`. For an existing user, only the password and the SSH keys are changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
-    /// Its first line.
+    /// The position of the item's first line in the document.
     pub position: Position,
     /// The login name.
     pub name: Option<Located<String>>,
     /// The password hash.
     pub password: Option<String>,
-    /// The SSH keys.
+    /// The public keys to add to the user's `authorized_keys`.
     pub ssh_authorized_keys: Vec<Located<String>>,
     /// The full name.
     pub gecos: Option<String>,
     /// The home directory.
     pub home: Option<Located<String>>,
-    /// Whether the home directory is not created.
+    /// Whether to skip creating the home directory.
     pub no_create_home: bool,
-    /// The primary group.
+    /// The name or GID of the user's primary group.
     pub primary_group: Option<String>,
     /// Supplementary groups.
     pub groups: Vec<Located<String>>,
-    /// Whether no group of the same name is created.
+    /// Whether to skip creating a group named after the user.
     pub no_user_group: bool,
-    /// Whether it is a system account.
+    /// Whether to create a system account.
     pub system: bool,
-    /// Whether it is not added to the lastlog and faillog databases.
+    /// Whether to leave the user out of the lastlog and faillog databases.
     pub no_log_init: bool,
     /// The login shell.
     pub shell: Option<String>,
@@ -59,6 +59,7 @@ pub(super) fn parse(node: &Node, report: &mut Report) -> Option<User> {
     if !node.is_map() {
         return None;
     }
+
     for entry in entries {
         let what = format!("the {} of a user", entry.name);
         let node = entry.value;

@@ -14,16 +14,16 @@ use crate::util::redact;
 /// An environment variable of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Variable {
-    /// Its value.
+    /// The value to assign, not yet quoted for systemd.
     pub value: String,
-    /// The line of its key.
+    /// The position of the document key that sets the variable.
     pub position: Position,
 }
 
 /// The variables of one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
-    /// By name.
+    /// The variables by environment variable name.
     pub values: BTreeMap<String, Variable>,
     /// Whether the section has any value, valid or not.
     pub is_set: bool,
@@ -34,7 +34,7 @@ pub struct Variables {
 pub(super) enum Kind {
     /// Any text, kept as it is written.
     Text,
-    /// The same, or a list of texts, which are separated by commas.
+    /// A string, or a list of strings that is joined with commas.
     List,
     Bool,
     Integer,
@@ -49,11 +49,11 @@ struct EtcdOption {
     key: String,
     variable: String,
     kind: Kind,
-    /// Whether the daemon accepts and ignores it.
+    /// Whether the daemon accepts this option but ignores it.
     ignored: bool,
 }
 
-/// Names of options before etcd 0.4, and their names since.
+/// The options that etcd 0.4 renamed, as (old name, new name).
 const OLD_OPTIONS: &[(&str, &str)] = &[
     ("discovery_url", "discovery"),
     ("max_cluster_size", "cluster_active_size"),
@@ -121,9 +121,10 @@ pub(super) fn etcd(
     let options = etcd_options();
     let names: Vec<&str> = options
         .iter()
-        .map(|one| one.key.as_str())
+        .map(|option| option.key.as_str())
         .chain(credentials::KEYS)
         .collect();
+
     for mut entry in node.entries("coreos.etcd", report) {
         variables.is_set |= matches!(entry.value.value, Value::Scalar { .. });
         if let Some((old, name)) = OLD_OPTIONS.iter().find(|(old, _)| *old == entry.name) {
@@ -133,13 +134,15 @@ pub(super) fn etcd(
             );
             entry.name = String::from(*name);
         }
+
         if credentials::KEYS.contains(&entry.name.as_str()) {
             credentials::read_secret(&entry, credentials, report);
-        } else if let Some(option) = options.iter().find(|one| one.key == entry.name) {
+        } else if let Some(option) = options.iter().find(|option| option.key == entry.name) {
             if option.ignored {
                 let message = format!("{} is accepted but has no effect", entry.name);
                 report.note(entry.position, message);
             }
+
             let text = entry.value.scalar().unwrap_or_default();
             if let Some(kind) = protection::find_secret(&option.variable, text) {
                 let message = format!(
@@ -149,10 +152,12 @@ pub(super) fn etcd(
                 report.error(entry.position, message);
                 continue;
             }
+
             let value = value(&entry, "coreos.etcd", option.kind, report);
             variables.set(&option.variable, value, entry.position);
         } else if let Some(option) = etcd2::find(&entry.name) {
-            let (name, use_instead) = (&entry.name, option.use_instead());
+            let name = &entry.name;
+            let use_instead = option.use_instead();
             if !etcd2::HONOURED.contains(&option.name) {
                 let message = format!(
                     "{name} is an option of etcd 2 or 3, and has its meaning in etcd 3; otherwise {use_instead}"
@@ -168,7 +173,7 @@ pub(super) fn etcd(
     }
 }
 
-/// Reports an unknown key of a section of etcd, as an error if it is misspelled or asks for protection.
+/// Reports an unknown key in an etcd section. It is an error if the key looks like a typo or a security setting.
 pub(super) fn refuse_unknown(
     entry: &Entry<'_>,
     section: &str,
@@ -190,6 +195,7 @@ pub(super) fn refuse_unknown(
         .unwrap_or_default()
         .to_ascii_lowercase();
     let is_restriction = has_secret || is_security_key(&key) && !protection::is_off(value);
+
     let name = quoted(&entry.name);
     let message = match protection::describe(&entry.name, value) {
         Some(problem) => format!("{name} in {section} {problem}"),
@@ -209,12 +215,11 @@ pub(super) fn refuse_ignored_tls(ignored: &Variables, used: &Variables, report: 
             .replace("CLIENT_CERT_AUTH", "CA_FILE")
             .replace("TRUSTED_", "");
         let is_tls = needed.ends_with("_FILE") && !variable.value.is_empty();
-        if is_tls
-            && used
-                .values
-                .get(&needed)
-                .is_none_or(|used| used.value.is_empty())
-        {
+        let is_missing = used
+            .values
+            .get(&needed)
+            .is_none_or(|used| used.value.is_empty());
+        if is_tls && is_missing {
             let message = "coreos.etcd2 is ignored because the document has coreos.etcd; move this TLS option there";
             report.error(variable.position, message);
         }
@@ -232,6 +237,7 @@ pub(super) fn fleet(node: &Node, variables: &mut Variables, report: &mut Report)
             let message = format!("{} is not a known option of fleet; set anyway", entry.name);
             report.note(entry.position, message);
         }
+
         let value = value(&entry, "coreos.fleet", Kind::Text, report);
         if let Some(specifier) = value.as_deref().and_then(find_specifier) {
             let message = format!(
@@ -240,12 +246,14 @@ pub(super) fn fleet(node: &Node, variables: &mut Variables, report: &mut Report)
             );
             report.note(entry.position, message);
         }
+
         let variable = format!("FLEET_{}", entry.name.to_ascii_uppercase());
         variables.set(&variable, value, entry.position);
     }
 }
 
-/// The first specifier of systemd.unit(5) in a text, such as `%H`. coreos-cloudinit did not escape them.
+/// Returns the first systemd specifier in `text`, such as `%H`. Old documents may rely on specifiers, because
+/// coreos-cloudinit did not escape them.
 fn find_specifier(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some(at) = rest.find('%') {
@@ -279,8 +287,9 @@ fn read_table(
             entry.report_unknown(section, &names, report);
             continue;
         };
+
         let value = value(&entry, section, Kind::Text, report);
-        // An empty variable would override the default of these services.
+        // Drop an empty value, because it would override the service's default.
         let value = value.filter(|value| !value.is_empty());
         variables.set(variable, value, entry.position);
     }
@@ -296,12 +305,12 @@ impl Variables {
     }
 }
 
-/// All keys of `coreos.etcd`: the variables of the daemon without `ETCD_`, in lower case.
+/// Lists the keys of `coreos.etcd`, which are the daemon's variables in lower case and without `ETCD_`.
 fn etcd_options() -> Vec<EtcdOption> {
     let of_option = |option: &'static OptionSpec| {
         option.variables.iter().map(|variable| EtcdOption {
             key: variable.trim_start_matches("ETCD_").to_ascii_lowercase(),
-            // etcd 0.4.6 knows only this spelling; this daemon knows both.
+            // Write ETCD_SNAPSHOTCOUNT, the only spelling that both etcd 0.4.6 and this daemon accept.
             variable: match *variable {
                 "ETCD_SNAPSHOT_COUNT" => String::from("ETCD_SNAPSHOTCOUNT"),
                 other => String::from(other),
@@ -324,7 +333,7 @@ fn kind(option: &OptionSpec) -> Kind {
     }
 }
 
-/// A value as its option accepts it. Any other value is reported.
+/// Converts an entry's value to the form that an option of type `kind` accepts, and reports invalid values.
 pub(super) fn value(
     entry: &Entry<'_>,
     section: &str,
@@ -335,7 +344,7 @@ pub(super) fn value(
     let is_list = kind == Kind::List && matches!(entry.value.value, Value::List(_));
     let is_text = entry.value.scalar().is_some()
         || is_list && entry.value.children().all(|item| item.scalar().is_some());
-    // A template for members and workers leaves it empty for members.
+    // Allow an empty `proxy`, because a template shared by members and workers leaves it empty for members.
     let is_member = entry.name == "proxy" && entry.value.value == Value::Null;
     if !is_text && !is_member && is_security_key(&entry.name) {
         let message = format!(
@@ -344,10 +353,12 @@ pub(super) fn value(
         );
         return report.reject(entry.position, message);
     }
+
     if is_list {
         let items = entry.texts(&what, report).into_iter();
         return Some(items.map(|item| item.value).collect::<Vec<_>>().join(","));
     }
+
     let text = entry.value.text(&what, report)?;
     let plain = matches!(entry.value.value, Value::Scalar { plain: true, .. });
     let (value, expected) = match kind {
@@ -359,6 +370,7 @@ pub(super) fn value(
         Kind::Integer | Kind::Milliseconds => (to_integer(&text, plain), "an integer"),
         Kind::Seconds => (to_number(&text, plain), "a number"),
     };
+
     let is_whole = matches!(kind, Kind::Integer | Kind::Milliseconds);
     if let Some(value) = value {
         let is_exact = plain && (!is_whole || parse_integer(&text, plain).is_some());
@@ -371,7 +383,8 @@ pub(super) fn value(
         }
         return Some(value);
     }
-    // As in coreos-cloudinit the fraction is dropped, but with a warning.
+
+    // Drop the fraction as coreos-cloudinit does, but warn about it.
     if is_whole && let Some(integer) = truncate(&text) {
         let message = format!(
             "{what} is {}, expected {expected}; {integer} is used",
@@ -380,6 +393,7 @@ pub(super) fn value(
         report.warning(entry.position, message);
         return Some(integer);
     }
+
     let message = format!("{what} is {}, expected {expected}; ignored", quoted(&text));
     report.warning(entry.position, message);
     None

@@ -1,4 +1,4 @@
-//! The credentials of a plan.
+//! Plans the changes to etcd's systemd credentials.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::config::validate::proxy::parse_mode;
 const SERVICE: &str = "etcd.service";
 
 impl Plan {
-    /// Writes the credentials that are missing or differ from those that earlier runs wrote, and removes those that the document
-    /// has dropped. Neither undoes what an operator has put in their place.
+    /// Writes the credentials that are missing or have changed in the document, and removes those that the document has dropped.
+    /// A credential that an operator has replaced is kept, unless the document gives it a new value.
     pub(in crate::cloud_config) fn add_credentials(
         &mut self,
         document: &Document,
@@ -30,15 +30,19 @@ impl Plan {
         let mut digests: BTreeMap<_, _> = earlier
             .map(|(name, digest)| (name, digest.to_owned()))
             .collect();
-        let (steps, notify) = (self.steps.len(), || Notify::Service(SERVICE.to_owned()));
+
+        let steps_before = self.steps.len();
+        let notify = || Notify::Service(SERVICE.to_owned());
         for (name, text) in &document.credentials {
             let new = to_digest(&text.value);
             let mut stores = [CREDENTIAL_STORE].iter().chain(&OTHER_CREDENTIAL_STORES);
             let is_missing = stores.all(|store| read_file(&format!("{store}{name}")).is_none());
-            if digests.insert(name, new.clone()) != Some(new) || is_missing {
+            let has_changed = digests.insert(name, new.clone()) != Some(new);
+            if has_changed || is_missing {
                 self.write_private(format!("{CREDENTIAL_STORE}{name}"), &text.value, notify());
             }
         }
+
         for name in [PEER_SECRET, JOIN_TOKEN, ROLES] {
             let path = format!("{CREDENTIAL_STORE}{name}");
             let is_written = |step: &Step| matches!(step, Step::Write(file) if file.path == path);
@@ -48,6 +52,7 @@ impl Plan {
             if self.steps.iter().any(is_written) {
                 continue;
             }
+
             if read_file(&path).is_some_and(|text| to_digest(&text) != *written) {
                 let message = format!(
                     "{path} is no longer in the document, and stays because it was changed on this host; remove it"
@@ -59,7 +64,8 @@ impl Plan {
                 self.steps.push(Step::Remove { path, notify });
             }
         }
-        if self.steps.len() > steps {
+
+        if self.steps.len() > steps_before {
             let lines = digests
                 .iter()
                 .map(|(name, digest)| format!("{name} {digest}\n"));
@@ -72,7 +78,8 @@ impl Plan {
         }
     }
 
-    /// Updates the copy of the `embedded` document, which cloud-init writes only once, unless it was edited or removed.
+    /// Updates the stored copy of the `embedded` document, because cloud-init writes it only once.
+    /// A copy that was edited or removed is left alone.
     pub(in crate::cloud_config) fn update_copy(
         &mut self,
         embedded: &str,
@@ -81,12 +88,14 @@ impl Plan {
         let Some(copy) = read_file(DOCUMENT) else {
             return;
         };
+
         if copy != embedded {
             if read_file(DOCUMENT_RECORD) != Some(to_digest(&copy)) {
                 return;
             }
             self.write_private(DOCUMENT.to_owned(), embedded, Notify::Nothing);
         }
+
         self.write_private(
             DOCUMENT_RECORD.to_owned(),
             &to_digest(embedded),
@@ -113,8 +122,10 @@ impl Plan {
     }
 }
 
-/// Returns a position in `coreos.etcd` if the document drops a credential. One without that section drops none. A member keeps
-/// its secret, which an operator may take out of the user-data after the first boot.
+/// Returns a position in `coreos.etcd` for diagnostics if the credential `name` should be removed, or `None` to keep it.
+///
+/// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator may take the secret
+/// out of the user-data after the first boot.
 fn find_drop(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");
@@ -122,11 +133,14 @@ fn find_drop(document: &Document, name: &str) -> Option<Position> {
     let is_dropped = document.etcd.is_set
         && !document.credentials.contains_key(name)
         && (name != PEER_SECRET || is_worker);
-    let positions = values.values().map(|variable| variable.position);
-    positions.max().filter(|_| is_dropped)
+    if !is_dropped {
+        return None;
+    }
+
+    values.values().map(|variable| variable.position).max()
 }
 
-/// Returns the digest by which a record knows a file.
+/// Returns the hexadecimal SHA-256 digest of `text`, which is recorded to detect later edits.
 pub(in crate::cloud_config) fn to_digest(text: &str) -> String {
     HEXLOWER.encode(digest(&SHA256, text.as_bytes()).as_ref())
 }

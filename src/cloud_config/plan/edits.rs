@@ -13,7 +13,7 @@ use crate::cloud_config::paths::{self, FILE_RECORD, HOOK_DIRECTORY};
 use crate::cloud_config::report::{Position, Report};
 
 impl Plan {
-    /// Leaves out the writes that would undo an edit although the document has not changed that file.
+    /// Drops the writes that would overwrite a local edit, unless the document has changed the same file.
     pub(in crate::cloud_config) fn keep_edits(
         &mut self,
         checked: &Checked,
@@ -25,24 +25,28 @@ impl Plan {
         let earlier: BTreeMap<String, String> =
             serde_json::from_str(&read_file(FILE_RECORD).unwrap_or_default()).unwrap_or_default();
         let mut record = earlier.clone();
+
         for step in std::mem::take(&mut self.steps) {
             let Step::Write(mut file) = step else {
                 self.steps.push(step);
                 continue;
             };
+
             let path = file.path.clone();
             let is_listed = checked.files.iter().any(|listed| listed.path == path);
-            if !(path.starts_with(HOOK_DIRECTORY)
-                || is_listed && is_template(&path, checked, hooks))
-            {
+            let is_protected =
+                path.starts_with(HOOK_DIRECTORY) || is_listed && is_template(&path, checked, hooks);
+            if !is_protected {
                 self.steps.push(Step::Write(file));
                 continue;
             }
+
             let text = String::from_utf8_lossy(&file.content).into_owned();
             let new = strip_header(&text);
             if is_listed {
                 record.insert(path.clone(), new.to_owned());
             }
+
             let generated = hooks
                 .recorded
                 .iter()
@@ -52,10 +56,10 @@ impl Plan {
             match existing.as_deref().map(strip_header) {
                 None => {}
                 Some(_) if existing.as_ref() == Some(&text) => {}
-                // At most the header is new, which is no reason to restart the hooks.
+                // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // Releases before 0.3.0 kept no record of `write_files`.
+                // Keep the local edit. Assume one if a `write_files` item has no record, because releases before 0.3.0 kept none.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {
@@ -76,6 +80,7 @@ impl Plan {
             }
             self.steps.push(Step::Write(file));
         }
+
         if record != earlier {
             let text = serde_json::json!(record).to_string();
             self.write_private(FILE_RECORD.to_owned(), &text, Notify::Nothing);
@@ -93,6 +98,7 @@ fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
     let texts = (generated.map(|hook| hook.content.as_bytes()))
         .chain(listed.map(|file| file.content.as_slice()))
         .chain(host.files.values().flatten().map(String::as_bytes));
+
     let mut hooks = texts.filter_map(|text| serde_yaml::from_slice::<serde_yaml::Value>(text).ok());
     hooks.any(|hook| {
         let templates = hook["templates"].as_sequence().into_iter().flatten();
@@ -105,23 +111,27 @@ fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
 
 /// Returns whether two texts differ at most in the addresses of this host, which may change from boot to boot.
 fn is_same(old: &str, new: &str, addresses: &Addresses) -> bool {
-    let own = Vec::from_iter(Kind::ALL.into_iter().filter_map(|kind| addresses.get(kind)));
+    let host_addresses =
+        Vec::from_iter(Kind::ALL.into_iter().filter_map(|kind| addresses.get(kind)));
     let is_same_line = |(old, new): (&str, &str)| {
         old == new || {
-            let pattern = own
-                .iter()
-                .fold(escape(new).into_owned(), |pattern, address| {
-                    let any = if address.is_ipv4() {
-                        r"\d+(\.\d+){3}"
-                    } else {
-                        "[0-9a-f]*:[0-9a-f:]+"
-                    };
-                    pattern.replace(&*escape(&address.to_string()), any)
-                });
+            let pattern =
+                host_addresses
+                    .iter()
+                    .fold(escape(new).into_owned(), |pattern, address| {
+                        let any = if address.is_ipv4() {
+                            r"\d+(\.\d+){3}"
+                        } else {
+                            "[0-9a-f]*:[0-9a-f:]+"
+                        };
+                        pattern.replace(&*escape(&address.to_string()), any)
+                    });
             Regex::new(&format!("^{pattern}$"))
                 .is_ok_and(|pattern| pattern.is_match(old).unwrap_or(false))
         }
     };
-    let (old, new) = (old.split('\n'), new.split('\n'));
+
+    let old = old.split('\n');
+    let new = new.split('\n');
     old.clone().count() == new.clone().count() && old.zip(new).all(is_same_line)
 }

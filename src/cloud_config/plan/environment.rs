@@ -1,8 +1,8 @@
-//! `/etc/environment` with the addresses of the host.
+//! Merges the host's addresses into `/etc/environment`.
 
 use crate::cloud_config::addresses::{Addresses, Kind};
 
-/// The text of the file with the known addresses set: existing lines are replaced, others appended.
+/// Returns `text` with an assignment for each known address. Existing assignments are replaced, and new ones appended.
 pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
     let mut lines = crate::util::environment_file::pam_lines(text);
     for kind in Kind::ALL {
@@ -11,11 +11,15 @@ pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
         };
         let prefix = format!("{}=", kind.variable());
         let line = format!("{prefix}{address}");
-        match lines.iter_mut().find(|one| one.starts_with(&prefix)) {
+        match lines
+            .iter_mut()
+            .find(|existing| existing.starts_with(&prefix))
+        {
             Some(existing) => *existing = line,
             None => lines.push(line),
         }
     }
+
     let mut merged = lines.join("\n");
     if !merged.is_empty() {
         merged.push('\n');

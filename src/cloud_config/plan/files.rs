@@ -1,4 +1,4 @@
-//! The files of a plan besides those of units and hooks.
+//! Plans the writes of `/etc/hosts`, `write_files` and flannel's options.
 
 use super::step::{File, Notify, Plan, Step};
 use super::units::is_secret;
@@ -17,6 +17,7 @@ impl Plan {
             let content = format!("127.0.0.1 {name}\n");
             self.write(String::from(HOSTS), content.into_bytes(), Notify::Nothing);
         }
+
         for file in &checked.files {
             self.steps.push(Step::Write(File {
                 path: file.path.clone(),
@@ -26,6 +27,7 @@ impl Plan {
                 notify: notify_by_path(&file.path),
             }));
         }
+
         if !checked.flannel.is_empty() {
             let values = &checked.flannel;
             let lines: Vec<String> = FLANNEL
@@ -49,7 +51,7 @@ impl Plan {
     }
 }
 
-/// The unit that a file of `write_files` in a directory of systemd configures.
+/// Returns the unit or daemon that the file at `path` configures, if it is in one of systemd's directories.
 fn notify_by_path(path: &str) -> Notify {
     for directory in ["/etc/systemd/system/", "/run/systemd/system/"] {
         let Some(below) = path.strip_prefix(directory) else {
@@ -58,6 +60,7 @@ fn notify_by_path(path: &str) -> Notify {
         let first = below.split('/').next().unwrap_or_default();
         return Notify::UnitFile(String::from(first.strip_suffix(".d").unwrap_or(first)));
     }
+
     if path.starts_with("/etc/systemd/network/") || path.starts_with("/run/systemd/network/") {
         Notify::Networkd
     } else {

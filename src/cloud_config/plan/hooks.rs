@@ -19,8 +19,8 @@ const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change co
 impl Plan {
     /// Writes the hooks of the document and removes those that it no longer has.
     ///
-    /// The record lists each file before it is written and until it is removed, so that an interrupted run
-    /// does not lose track of it. It keeps the `recorded` content until the file is replaced, which would otherwise look edited.
+    /// The record lists each file before it is written and until it is removed, so that an interrupted run does not lose
+    /// track of it. The old content stays recorded until the file is replaced, so that the old file does not look edited.
     pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
         let notify = || Notify::Service(String::from(HOOKS_SERVICE));
         let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
@@ -32,6 +32,7 @@ impl Plan {
         if !before.is_empty() {
             self.write_record(&before);
         }
+
         for hook in &hooks.write {
             let content = [hook_record::HEADER, &hook.content].concat().into_bytes();
             self.write(paths::hook(&hook.name), content, notify());
@@ -41,6 +42,7 @@ impl Plan {
             let notify = notify();
             self.steps.push(Step::Remove { path, notify });
         }
+
         if !hooks.write.is_empty() {
             if before != hooks.write {
                 self.write_record(&hooks.write);
@@ -51,10 +53,11 @@ impl Plan {
                 notify: Notify::Nothing,
             });
         }
+
         self.queue_hook_services(hooks);
     }
 
-    /// Writes the file by which the host opts in to hooks from keys, or removes the file of an earlier document.
+    /// Writes the opt-in file for `coreos.hooks-from`, or removes an opt-in file that an earlier document generated.
     ///
     /// The service is not restarted for a change, because it reads the file again by itself.
     pub(in crate::cloud_config) fn add_hooks_from(
@@ -79,7 +82,7 @@ impl Plan {
                 self.keep_hook_service_running(document);
             }
             HooksFrom::Absent | HooksFrom::Empty(_) if is_generated => {
-                // Remove it first, because `write_files` may put a file of its own there.
+                // Remove the generated file before all other steps, because `write_files` may write the same path.
                 let notify = Notify::Nothing;
                 self.steps.insert(0, Step::Remove { path, notify });
             }
@@ -95,7 +98,7 @@ impl Plan {
         }
     }
 
-    /// Starts the service even if the document has removed its last local hook, unless the document gives it a command.
+    /// Starts `etcd-hooks.service` even without local hooks, unless `coreos.units` masks it or gives it a command.
     fn keep_hook_service_running(&mut self, document: &Document) {
         let has_command = document.units.iter().any(|unit| {
             let is_service = unit
@@ -118,17 +121,18 @@ impl Plan {
         self.write(path, text.into_bytes(), Notify::Nothing);
     }
 
-    /// Queues the service of all hooks and stops those of removed hooks, unless the document lists them.
+    /// Queues a command for `etcd-hooks.service` and stops the units of removed hooks, except units listed in the document.
     fn queue_hook_services(&mut self, hooks: &HookChanges) {
         for hook in &hooks.remove {
             let unit = format!("etcd-hook@{}.service", hook.name);
             self.queue_unless_listed(unit, Some(Verb::Stop));
         }
+
         let service = String::from(HOOKS_SERVICE);
         if !hooks.write.is_empty() {
             self.queue_unless_listed(service, Some(Verb::Start));
         } else if !hooks.remove.is_empty() {
-            // With other hook files the service keeps running, without the removed hooks.
+            // Stop the service only if no other hook files remain for it to run.
             let verb = (!hooks.has_others).then_some(Verb::Stop);
             self.queue_unless_listed(service, verb);
         }

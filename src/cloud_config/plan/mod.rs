@@ -1,4 +1,4 @@
-//! Makes a plan of a checked document: the files to write and the commands to run; pure.
+//! Turns a validated document into a plan: the files to write and the commands to run. This module does no I/O.
 
 mod announce;
 mod credentials;
@@ -23,12 +23,12 @@ use super::accounts::Accounts;
 use super::check::Checked;
 use super::paths::HOOK_RECORD;
 
-/// Makes a plan of a checked document.
+/// Plans the files and commands that apply a validated document.
 pub fn plan(checked: &Checked, accounts: &Accounts) -> Plan {
     plan_with(checked, None, accounts, &BTreeMap::new())
 }
 
-/// Makes a plan of a checked document and its announcements, unless those are to stay as they are.
+/// Plans a validated document and its announcements. If `announcements` is `None`, existing ones are left alone.
 pub(super) fn plan_with(
     checked: &Checked,
     announcements: Option<&Announcements<'_>>,
@@ -44,6 +44,7 @@ pub(super) fn plan_with(
     }
     let keys = checked.key_holders.iter().cloned();
     plan.steps.extend(keys.map(Step::Keys));
+
     plan.add_files(checked);
     for unit in &checked.units {
         plan.add_unit(unit);
@@ -52,12 +53,14 @@ pub(super) fn plan_with(
     if !checked.flannel.is_empty() {
         plan.restart_if_changed(files::FLANNELD);
     }
+
     if let Some(hooks) = &checked.hooks {
         plan.add_hooks(hooks, recorded_hooks);
     }
     if let Some(announcements) = announcements {
         plan.add_announcements(announcements, &checked.units);
     }
+
     keep_last_writes(&mut plan);
     plan
 }
@@ -85,6 +88,7 @@ fn keep_last_writes(plan: &mut Plan) {
         }
         kept.push(step);
     }
+
     kept.reverse();
     plan.steps = kept;
 }

@@ -18,7 +18,7 @@ pub struct Changes {
     pub active: BTreeSet<String>,
     /// Units that are enabled.
     pub enabled: BTreeSet<String>,
-    /// The verbs and units that earlier runs queued since boot.
+    /// The `(verb, unit)` commands that earlier runs queued since boot.
     pub queued: BTreeSet<(String, String)>,
 }
 
@@ -47,21 +47,22 @@ impl Changes {
 pub struct Remaining {
     /// The commands, in order.
     pub commands: Vec<Command>,
-    /// The verbs and units that are queued if all commands succeed, each with the index of its command; `None`
-    /// for those queued by an earlier run.
+    /// The `(verb, unit)` pairs to record as queued, each with its index in `commands`.
+    /// The index is `None` if an earlier run already queued the pair.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 
 impl Remaining {
-    /// The verbs and units that are queued, given the indices of the commands that failed.
+    /// Returns the `(verb, unit)` pairs to record as queued, omitting the commands whose indices are in `failed`.
     pub fn queued_except(&self, failed: &BTreeSet<usize>) -> BTreeSet<(String, String)> {
-        let succeeded = |command: &Option<usize>| command.is_none_or(|one| !failed.contains(&one));
+        let succeeded =
+            |command: &Option<usize>| command.is_none_or(|index| !failed.contains(&index));
         let queued = self.queued.iter().filter(|(_, command)| succeeded(command));
         queued.map(|(entry, _)| entry.clone()).collect()
     }
 }
 
-/// The commands that enable, start, stop and restart units, in order.
+/// Returns the commands that enable, start, stop and restart units, in order.
 ///
 /// The jobs are not waited for, because this program runs before the units that it starts. A running unit
 /// whose files changed is restarted instead of started. A verb that an earlier run queued is not queued again
@@ -78,6 +79,7 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
         commands.push(unit_command(flags.into_iter().chain(runtime), &enable.unit));
         reload = true;
     }
+
     if reload {
         commands.push(Command::new(["systemctl", "daemon-reload"]));
     }
@@ -85,6 +87,7 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
         let unit = "systemd-networkd.service";
         commands.push(unit_command(["systemctl", "restart", "--no-block"], unit));
     }
+
     let mut queued = Vec::new();
     for service in &plan.services {
         let mut index = None;
@@ -96,10 +99,11 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
         let entry = |verb: Verb| (String::from(verb.word()), service.unit.clone());
         queued.extend(service.verb.map(|verb| (entry(verb), index)));
     }
+
     Remaining { commands, queued }
 }
 
-/// The verb to queue for a unit now.
+/// Returns the systemctl command that a unit needs in this run, if any.
 fn choose_verb(service: &Service, changes: &Changes) -> Option<Verb> {
     let changed = changes.changed.contains(&service.unit);
     let is_active = changes.active.contains(&service.unit);
@@ -113,7 +117,7 @@ fn choose_verb(service: &Service, changes: &Changes) -> Option<Verb> {
     }
 }
 
-/// A command on a unit, whose name may begin with `-`, such as that of the root mount.
+/// Builds a command for `unit`, inserting `--` if the name begins with a dash, as `-.mount` does.
 fn unit_command<'w>(words: impl IntoIterator<Item = &'w str>, unit: &'w str) -> Command {
     let guard = unit.starts_with('-').then_some("--");
     Command::new(words.into_iter().chain(guard).chain([unit]))

@@ -8,12 +8,12 @@ use crate::cloud_config::check::{KeyHolder, MODE, Verb};
 pub struct Command {
     /// The program, followed by its arguments.
     pub words: Vec<String>,
-    /// Its standard input, which is never printed.
+    /// The command's standard input, which is never printed.
     pub input: String,
 }
 
 impl Command {
-    /// A command with empty standard input.
+    /// Creates a command with empty standard input.
     pub fn new<W: Into<String>>(words: impl IntoIterator<Item = W>) -> Self {
         Self {
             words: words.into_iter().map(Into::into).collect(),
@@ -21,7 +21,7 @@ impl Command {
         }
     }
 
-    /// The unit that a command of systemctl is for.
+    /// Returns the unit that this command acts on, if it is a systemctl command.
     pub fn unit(&self) -> Option<&str> {
         let (program, words) = self.words.split_first()?;
         let unit = words.last().filter(|word| word.contains('.'))?;
@@ -32,13 +32,13 @@ impl Command {
 /// A file to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// Its absolute path.
+    /// The absolute path of the file.
     pub path: String,
-    /// Its content.
+    /// The bytes to write.
     pub content: Vec<u8>,
-    /// Its permissions.
+    /// The Unix permission bits.
     pub mode: u32,
-    /// Its owner; `None` for the user who runs the program.
+    /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
     /// The unit or daemon affected by a change.
     pub notify: Notify,
@@ -47,30 +47,30 @@ pub struct File {
 /// The unit or daemon affected by a change of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notify {
-    /// None.
+    /// No unit or daemon is affected.
     Nothing,
     /// The unit that the file configures; systemd has to reload its unit files.
     UnitFile(String),
     /// The unit that reads the file when it starts.
     Service(String),
-    /// systemd-networkd; systemd has to reload its unit files.
+    /// The file configures systemd-networkd; systemd has to reload its unit files.
     Networkd,
 }
 
 /// One step, carried out before any command for a unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Set the host name unless it is the same.
+    /// Set the host name, unless the host already has this name.
     Hostname(String),
     /// Run a command.
     Run(Command),
-    /// Add SSH keys to those of a user.
+    /// Add SSH keys to a user's `authorized_keys`.
     Keys(KeyHolder),
-    /// Write a file unless it is the same.
+    /// Write a file, unless it is already up to date.
     Write(File),
     /// Remove a file if it exists.
     Remove {
-        /// The path.
+        /// The absolute path of the file to remove.
         path: String,
         /// The unit or daemon affected.
         notify: Notify,
@@ -79,14 +79,14 @@ pub enum Step {
     Mask {
         /// The path of the unit file.
         path: String,
-        /// The unit.
+        /// The name of the unit to mask.
         unit: String,
     },
     /// Unmask a unit: remove its unit file if it is a link to `/dev/null` or empty.
     Unmask {
         /// The path of the unit file.
         path: String,
-        /// The unit.
+        /// The name of the unit to unmask.
         unit: String,
     },
 }
@@ -118,15 +118,15 @@ pub struct Service {
 pub struct Enable {
     /// The name of the unit.
     pub unit: String,
-    /// Whether only until the next boot.
+    /// Whether the unit is enabled only until the next boot.
     pub runtime: bool,
 }
 
-/// Everything to do, in order: the steps, then the commands that [`super::remaining_commands`] makes of the
-/// rest.
+/// The work needed to apply a document. `steps` run first, followed by the commands that
+/// [`super::remaining_commands`] derives from `enables` and `services`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The steps.
+    /// The changes to files, users and the host name, in execution order.
     pub steps: Vec<Step>,
     /// The units to enable.
     pub enables: Vec<Enable>,
@@ -162,7 +162,7 @@ impl Plan {
 
     /// Queues a command for a unit unless the document lists the unit.
     pub(super) fn queue_unless_listed(&mut self, unit: String, verb: Option<Verb>) {
-        if !self.services.iter().any(|one| one.unit == unit) {
+        if !self.services.iter().any(|service| service.unit == unit) {
             self.services.push(Service { unit, verb });
         }
     }

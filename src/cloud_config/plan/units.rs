@@ -9,7 +9,7 @@ use crate::cloud_config::{paths, quote};
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 
 impl Plan {
-    /// Writes the files of a unit, masks, enables and queues it.
+    /// Adds a unit's files to the plan, and masks it, enables it or queues its command as requested.
     pub(super) fn add_unit(&mut self, unit: &Unit) {
         let name = &unit.name;
         let is_network = unit.is_network();
@@ -18,6 +18,7 @@ impl Plan {
         } else {
             Notify::UnitFile(name.clone())
         };
+
         let path = unit.path();
         match &unit.content {
             Some(content) => self.write(path.clone(), content.clone().into_bytes(), notify.clone()),
@@ -35,6 +36,7 @@ impl Plan {
             let unit = name.clone();
             self.steps.push(Step::Mask { path, unit });
         }
+
         if is_network {
             return;
         }
@@ -44,6 +46,7 @@ impl Plan {
                 runtime: unit.runtime,
             });
         }
+
         let service = Service {
             unit: name.clone(),
             verb: unit.verb,
@@ -66,6 +69,7 @@ impl Plan {
                 text.push_str(&quote::environment_line(name, value));
                 text.push('\n');
             }
+
             if !secret.is_empty() {
                 let path = paths::secrets(service);
                 text.push_str(&format!("EnvironmentFile={path}\n"));
@@ -74,6 +78,7 @@ impl Plan {
             if let Some(directory) = values.get("ETCD_DATA_DIR") {
                 text.push_str(&allow_data_directory(directory));
             }
+
             let path = paths::variables(service);
             let unit = String::from(*service);
             self.write(path, text.into_bytes(), Notify::UnitFile(unit));
@@ -89,19 +94,20 @@ impl Plan {
     }
 }
 
-/// Whether a variable is a password.
+/// Returns whether the variable `name` holds a password.
 pub(super) fn is_secret(name: &str) -> bool {
     name.ends_with("_PASSWORD")
 }
 
-/// The settings without which `etcd.service` cannot write to a data directory of its own: it is created when the service
-/// starts, since its file system may be mounted only then.
+/// Returns the unit settings that let `etcd.service` write to a custom data directory.
+/// The directory is created when the service starts, because its file system may not be mounted earlier.
 fn allow_data_directory(directory: &str) -> String {
     if !directory.starts_with('/') || Path::new(directory).starts_with(DATA_DIRECTORY) {
         return String::new();
     }
+
     let writable = quote::word(&format!("-{directory}"));
-    // A command line expands variables, too.
+    // Escape `$` as well, because systemd expands variables in command lines.
     let path = quote::word(directory).replace('$', "$$");
     let create = r#"test -e "$$1" || install -d -m 0700 -o etcd -g etcd "$$1""#;
     format!("ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n")

@@ -5,8 +5,7 @@ use crate::cloud_config::accounts::Accounts;
 use crate::cloud_config::check::User;
 use crate::cloud_config::quote;
 
-/// The command that creates a user, or sets the password of an existing one; `None` if there is nothing to
-/// change.
+/// Returns the command that creates a user or sets an existing user's password, or `None` if nothing needs to change.
 pub(super) fn to_command(user: &User, accounts: &Accounts) -> Option<Command> {
     let password = user
         .password
@@ -18,6 +17,7 @@ pub(super) fn to_command(user: &User, accounts: &Accounts) -> Option<Command> {
         command.input = format!("{}:{hash}", user.name);
         return Some(command);
     }
+
     let details = &user.details;
     let mut command = Command::new(["useradd", "--password"]);
     let words = &mut command.words;
@@ -28,6 +28,7 @@ pub(super) fn to_command(user: &User, accounts: &Accounts) -> Option<Command> {
         "--comment",
         comment.map(|gecos| quote::go_quoted(gecos)),
     );
+
     add_option(
         words,
         "--home-dir",
@@ -39,6 +40,7 @@ pub(super) fn to_command(user: &User, accounts: &Accounts) -> Option<Command> {
         "--create-home"
     };
     words.push(String::from(home));
+
     add_option(words, "--gid", details.primary_group.clone());
     let groups: Vec<&str> = details
         .groups
@@ -46,19 +48,23 @@ pub(super) fn to_command(user: &User, accounts: &Accounts) -> Option<Command> {
         .map(|group| group.value.as_str())
         .collect();
     add_option(words, "--groups", Some(groups.join(",")));
+
     for (flag, set) in [
         ("--no-user-group", details.no_user_group),
         ("--system", details.system),
         ("--no-log-init", details.no_log_init),
     ] {
-        words.extend(set.then(|| String::from(flag)));
+        if set {
+            words.push(String::from(flag));
+        }
     }
+
     add_option(words, "--shell", details.shell.clone());
     words.push(user.name.clone());
     Some(command)
 }
 
-/// Adds an option with its value unless that is empty.
+/// Appends `flag` and `value`, unless the value is missing or empty.
 fn add_option(words: &mut Vec<String>, flag: &str, value: Option<String>) {
     if let Some(value) = value.filter(|value| !value.is_empty()) {
         words.extend([String::from(flag), value]);

@@ -15,22 +15,23 @@ use crate::cloud_config::scalar::decode_base64;
 /// The directory where cloud-init stores the user-data of this boot.
 const DIRECTORY: &str = "var/lib/cloud/instance";
 
-/// Loads the user-data as it was given; if that is not a cloud-config (it may be in several parts), the one
-/// that cloud-init made of it. There is no document if the user-data has no cloud-config.
+/// Loads the original user-data, or cloud-init's merged cloud-config if the original has another format, such as
+/// multipart MIME. The result has no document if the user-data contains no cloud-config.
 ///
 /// # Errors
 ///
 /// - [`SourceError::Read`]: a file exists and cannot be read, or cloud-init has lost the embedded document.
-/// - [`SourceError::NoUserData`]: there is none.
+/// - [`SourceError::NoUserData`]: cloud-init has stored no user-data.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = root.join(DIRECTORY);
     let read = |name: &str| {
         let path = directory.join(name);
         read_if_exists(&path).map(|bytes| Some((path, bytes?)))
     };
+
     let (path, bytes) = match (read("user-data.txt")?, read("cloud-config.txt")?) {
         (None, None) => return Err(SourceError::NoUserData(directory)),
-        // cloud-init leaves that file empty if no part is a cloud-config.
+        // Fall back to the original, because an empty cloud-config.txt means that cloud-init recognized no cloud-config.
         (Some((path, given)), Some((_, merged))) if merged.is_empty() => {
             (path, is_meant_as_document(&given).then_some(given))
         }
@@ -51,6 +52,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
             (path, (!is_other).then_some(given))
         }
     };
+
     let instance = metadata::read_instance_data(root).unwrap_or_default();
     Ok(Loaded {
         name: path.display().to_string(),
@@ -67,6 +69,7 @@ fn is_meant_as_document(given: &[u8]) -> bool {
     let mut unpacked = Vec::new();
     let mut gzip = MultiGzDecoder::new(given).take(form::DOCUMENT_BYTES_MAX as u64);
     let text = gzip.read_to_end(&mut unpacked).map_or(given, |_| &unpacked);
+
     let mut lines = text
         .split(|byte| *byte == b'\n')
         .take_while(|line| !is_script(line));
@@ -82,12 +85,13 @@ fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
         .split("\n--")
         .filter_map(|part| part.split_once("\n\n"));
     let mut parts = bodies.filter_map(|(_, body)| decode_base64(body).ok());
+
     !form::is_cloud_config(given)
         && !String::from_utf8_lossy(merged).contains(DOCUMENT)
         && (has_item(text.as_bytes()) || parts.any(|part| has_item(&part)))
 }
 
-/// Returns whether a text has the path of the embedded document, outside a script and before any condition of a template.
+/// Returns whether `text` has a `path:` line for [`DOCUMENT`]. Scripts, and lines after a Jinja `if`, are ignored.
 fn has_item(text: &[u8]) -> bool {
     let lines = text
         .split(|byte| *byte == b'\n')

@@ -22,6 +22,7 @@ pub(super) fn load(directory: &str, root: &Path) -> Result<Loaded, SourceError> 
     } else {
         PathBuf::from(directory)
     };
+
     let latest = directory.join("openstack/latest");
     let path = latest.join("user_data");
     let mut loaded = Loaded {
@@ -33,12 +34,14 @@ pub(super) fn load(directory: &str, root: &Path) -> Result<Loaded, SourceError> 
     } else {
         Some(read(&path)?)
     };
+
     let value = read_json(&latest.join("meta_data.json"))?;
     let ec2 = read_json(&directory.join("ec2/latest/meta-data.json"))?;
     let network = read_json(&latest.join("network_data.json"))?;
     loaded.metadata = to_metadata(&value);
     loaded.addresses = find_addresses(&[Some(&value), Some(&ec2)]).or(from_network_data(&network));
-    // Metadata is applied even without a document.
+
+    // Use an empty document if there is only metadata, so that the metadata is still applied.
     if loaded.bytes.is_none() && loaded.metadata != Metadata::default() {
         loaded.bytes = Some(Vec::new());
     }

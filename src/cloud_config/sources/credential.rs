@@ -12,8 +12,9 @@ use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
 
-/// Loads the credential. If it is missing or an unedited copy, loads the user-data: that may have changed, or a typo around the
-/// embedded document may have cut the copy short.
+/// Loads the document from the systemd credential, or from the user-data if the credential is missing or an unedited copy.
+///
+/// The user-data is preferred to its copy because it may have changed, or a typo may have truncated the copy.
 ///
 /// # Errors
 ///
@@ -24,18 +25,21 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let Some(bytes) = read_if_exists(&Path::new(&directory).join(NAME))? else {
         return cloud_init::load(root);
     };
+
     let user_data = cloud_init::load(root);
     let record = std::fs::read_to_string(root.join(DOCUMENT_RECORD.trim_start_matches('/')));
     let is_copy = record.is_ok_and(|digest| digest == to_digest(&String::from_utf8_lossy(&bytes)));
     if is_copy && user_data.as_ref().is_ok_and(has_one_document) {
         return user_data;
     }
+
     if let Ok(user_data) = user_data
         && let Some(original) = user_data.bytes.as_deref().and_then(embedded::extract)
     {
         if !embedded::has_section(&bytes) || original.content == bytes && !original.has_rival {
             return Ok(user_data);
         }
+
         let difference = if original.has_rival {
             "the top-level coreos section of"
         } else {
@@ -46,6 +50,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
             user_data.name
         ));
     }
+
     Ok(Loaded {
         name: format!("credential {NAME}"),
         bytes: Some(bytes),
@@ -53,13 +58,15 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     })
 }
 
-/// Returns whether user-data has a `coreos` section, embedded or not. If it was emptied, the host keeps its document.
+/// Returns whether the user-data has either a top-level `coreos` section or an embedded document, but not both.
+/// Emptied user-data has neither, so the host keeps its stored document.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {
         return !found.has_rival;
     }
+
     let text = String::from_utf8_lossy(bytes);
-    // An item with a typo is then reported.
+    // Count a malformed `write_files` item too, so that the user-data is parsed and the typo is reported.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

@@ -12,17 +12,17 @@ pub enum SourceError {
     /// A file cannot be opened or read.
     #[error("cannot read {path}: {error}")]
     Read {
-        /// The file.
+        /// The path of the unreadable file.
         path: PathBuf,
-        /// The cause.
+        /// The underlying I/O error.
         error: io::Error,
     },
     /// The metadata of a config drive is not JSON.
     #[error("{path} is not valid JSON: {error}")]
     Json {
-        /// The file.
+        /// The path of the metadata file.
         path: PathBuf,
-        /// The cause.
+        /// The JSON parser's error.
         error: serde_json::Error,
     },
     /// cloud-init has stored no user-data in this directory.
@@ -31,21 +31,21 @@ pub enum SourceError {
     /// A URL does not begin with `http://` or `https://`.
     #[error("{url}: expected http:// or https://")]
     Scheme {
-        /// The URL.
+        /// The rejected URL, as it was given.
         url: String,
     },
     /// A URL has a user name or password, which cannot be sent.
     #[error("{url}: user name and password are not supported; remove them from the URL")]
     Credentials {
-        /// The URL without them.
+        /// The URL with the user name and password redacted.
         url: String,
     },
-    /// A URL has a character that is not allowed in one.
+    /// A URL contains a character that must be percent-encoded.
     #[error(
         "{url:?} contains a character that is not allowed in a URL; encode it, such as a space as %20"
     )]
     Character {
-        /// The URL.
+        /// The rejected URL, as it was given.
         url: String,
     },
     /// The host or port of a URL is invalid.
@@ -53,7 +53,7 @@ pub enum SourceError {
     Address {
         /// The URL without its path.
         url: String,
-        /// The cause.
+        /// The reason why the host or port is invalid.
         error: InvalidAddress,
     },
     /// The runtime for the HTTP client cannot be started.
@@ -62,17 +62,17 @@ pub enum SourceError {
     /// The server did not respond.
     #[error("cannot fetch {url}: {error}")]
     Fetch {
-        /// The URL.
+        /// The URL that was requested.
         url: String,
-        /// The cause.
+        /// The HTTP client's error.
         error: client::Error,
     },
     /// The server responded with an error.
     #[error("cannot fetch {url}: the response status is {status}")]
     Status {
-        /// The URL.
+        /// The URL that was requested.
         url: String,
-        /// The status of the response.
+        /// The HTTP status code.
         status: u16,
     },
     /// The last of several attempts failed.
@@ -80,7 +80,7 @@ pub enum SourceError {
     GaveUp {
         /// The number of attempts.
         attempts: u32,
-        /// The error of the last one.
+        /// The error of the last attempt.
         error: Box<SourceError>,
     },
 }

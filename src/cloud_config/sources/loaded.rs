@@ -9,7 +9,7 @@ use crate::cloud_config::addresses::Addresses;
 use crate::cloud_config::form::DOCUMENT_BYTES_MAX;
 use crate::cloud_config::merge::Metadata;
 
-/// A document with what came with it.
+/// A raw document, with the metadata and addresses from its source.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
     /// The name of the source, for messages.
@@ -20,7 +20,7 @@ pub struct Loaded {
     pub metadata: Metadata,
     /// Addresses from the source, which override the variables of the host.
     pub addresses: Addresses,
-    /// Whether another program handles what is not a cloud-config.
+    /// Whether the source is cloud-init's user-data, whose other formats cloud-init handles itself.
     pub shared: bool,
 }
 
@@ -59,6 +59,7 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     let limit = u64::try_from(DOCUMENT_BYTES_MAX)
         .unwrap_or(u64::MAX)
         .saturating_add(1);
+
     if path == Path::new("-") {
         io::stdin().lock().take(limit).read_to_end(&mut bytes)?
     } else {

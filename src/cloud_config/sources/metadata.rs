@@ -20,7 +20,7 @@ pub(crate) const AFTERBURN_FILES: [&str; 3] = [
     "/run/metadata/coreos",
 ];
 
-/// The objects of the instance data that hold a provider's metadata: most providers, EC2, OpenStack, and others.
+/// JSON pointers to the places in cloud-init's instance data where cloud providers put their metadata, by priority.
 const OBJECTS: [&str; 6] = [
     "/ds/meta_data",
     "/ds/meta-data",
@@ -108,7 +108,7 @@ pub(crate) fn find_anchor(instance: &Value) -> Option<IpAddr> {
     anchor.as_str()?.parse().ok()
 }
 
-/// Returns the addresses in several objects, of which an earlier one overrides a later one.
+/// Extracts the addresses from provider metadata objects. Earlier objects take precedence.
 pub(super) fn find_addresses(objects: &[Option<&Value>]) -> Addresses {
     let mut addresses = Addresses::default();
     for object in objects.iter().flatten() {
@@ -121,7 +121,8 @@ pub(super) fn find_addresses(objects: &[Option<&Value>]) -> Addresses {
                 );
             }
         }
-        // Hetzner does not list its networks in the order of the interfaces.
+
+        // Pick the lowest interface number, because Hetzner does not list its networks in interface order.
         let first = items(&object["private-networks"])
             .min_by_key(|network| network["interface_num"].as_u64());
         offer(
@@ -133,13 +134,14 @@ pub(super) fn find_addresses(objects: &[Option<&Value>]) -> Addresses {
     addresses
 }
 
-/// Returns the addresses in OpenStack's `network_data.json`. It has none for a network with DHCP, which may be the
-/// main one, so then only the interfaces can tell.
+/// Returns the addresses in OpenStack's `network_data.json`, or none if any network uses IPv4 DHCP.
+/// The file lacks the address of such a network, which may be the main one.
 pub(super) fn from_network_data(data: &Value) -> Addresses {
     let networks = || items(&data["networks"]);
     if networks().any(|network| network["type"] == "ipv4_dhcp") {
         return Addresses::default();
     }
+
     let is_default = |route: &Value| {
         matches!(
             route["network"].as_str(),
@@ -161,7 +163,8 @@ pub(super) fn from_network_data(data: &Value) -> Addresses {
             })
         })
         .collect();
-    Addresses::from_list(interfaces::rank(&listed).iter().map(|one| one.address))
+
+    Addresses::from_list(interfaces::rank(&listed).iter().map(|entry| entry.address))
 }
 
 /// Returns the addresses in a file of Afterburn, with lines such as `AFTERBURN_GCP_IP_LOCAL_0=10.128.0.2`.
@@ -183,7 +186,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-/// Sets an address that is not known yet. A text that is not an address is skipped.
+/// Sets the address of `kind` unless it is already known. Invalid text is ignored.
 fn offer(addresses: &mut Addresses, kind: Kind, text: Option<&str>) {
     if addresses.get(kind).is_none() {
         let _ = addresses.set(kind, text.unwrap_or_default());

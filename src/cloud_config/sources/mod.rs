@@ -1,4 +1,4 @@
-//! Loads the document and what comes with it.
+//! Loads the document and its metadata from the selected source.
 
 mod cloud_init;
 mod config_drive;
@@ -20,11 +20,11 @@ use loaded::read;
 pub enum Source {
     /// A file; `-` for the standard input.
     File(String),
-    /// A URL.
+    /// An HTTP or HTTPS URL to fetch.
     Url(String),
     /// The user-data that cloud-init was given for this boot.
     CloudInit,
-    /// The credential `etcd.cloud-config` that systemd passes to the service; without it, as [`Source::CloudInit`].
+    /// The systemd credential `etcd.cloud-config`, falling back to [`Source::CloudInit`] if it is missing.
     Credentials,
     /// The mount point of a config drive in the format of OpenStack.
     ConfigDrive(String),
@@ -68,14 +68,14 @@ impl Source {
     }
 }
 
-/// The URL on the kernel's command line; the name of the parameter may have `-` or `_`.
+/// Returns the value of `cloud-config-url` on the kernel command line. The name may be spelled with `-` or `_`.
 fn url_parameter(line: &str) -> Option<String> {
     let value = |word: &str| {
         let (name, value) = word.split_once('=')?;
         let is_url = name.replace('_', "-") == "cloud-config-url" && !value.is_empty();
         is_url.then(|| String::from(value))
     };
-    // As in the kernel, the last one is used.
+    // Use the last occurrence, as the kernel does for repeated parameters.
     line.split_whitespace().filter_map(value).next_back()
 }
 

@@ -37,6 +37,7 @@ pub(super) fn load(url: &str) -> Result<Loaded, SourceError> {
         .build()
         .map_err(SourceError::Runtime)?;
     let bytes = runtime.block_on(fetch(url, address, &path))?;
+
     Ok(Loaded {
         name: String::from(url),
         bytes: Some(bytes),
@@ -44,7 +45,7 @@ pub(super) fn load(url: &str) -> Result<Loaded, SourceError> {
     })
 }
 
-/// The address of the server and the request target.
+/// Splits a URL into the server's address and the request target.
 fn parse(url: &str) -> Result<(Address, String), SourceError> {
     let unknown_scheme = || SourceError::Scheme {
         url: String::from(url),
@@ -56,7 +57,8 @@ fn parse(url: &str) -> Result<(Address, String), SourceError> {
         "https" => 443,
         _ => return Err(unknown_scheme()),
     };
-    // The fragment is not sent.
+
+    // Drop the fragment, because it is not part of an HTTP request.
     let rest = rest.split('#').next().unwrap_or_default();
     let (host, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     if let Some((_, host)) = host.rsplit_once('@') {
@@ -67,6 +69,7 @@ fn parse(url: &str) -> Result<(Address, String), SourceError> {
         let url = String::from(url);
         return Err(SourceError::Character { url });
     }
+
     let base = format!("{scheme}://{host}");
     let address = Address::parse_with_port(&base, port)
         .map_err(|error| SourceError::Address { url: base, error })?;
@@ -78,21 +81,22 @@ fn parse(url: &str) -> Result<(Address, String), SourceError> {
     Ok((address, path))
 }
 
-/// Fetches a page, with retries unless the response is a client error.
+/// Downloads the document, retrying transient failures.
 async fn fetch(url: &str, address: Address, path: &str) -> Result<Vec<u8>, SourceError> {
     let client = Client::new(vec![address])
         .with_proxy(ProxyRule::Environment)
         .with_body_bytes_max(DOCUMENT_BYTES_MAX);
     let mut backoff = Backoff::new(DELAY, DELAY_MAX);
     let mut attempts = 1;
+
     loop {
         let url = String::from(url);
         let error = match client.send(&Request::page(path)).await {
-            Ok(answer) if answer.is_success() => return Ok(answer.body.to_vec()),
-            Ok(answer) => {
-                let status = answer.status;
+            Ok(response) if response.is_success() => return Ok(response.body.to_vec()),
+            Ok(response) => {
+                let status = response.status;
                 let error = SourceError::Status { url, status };
-                // A client error is final, except for 408 Request Timeout and 429 Too Many Requests.
+                // Do not retry client errors, except 408 Request Timeout and 429 Too Many Requests, which are transient.
                 if (400..500).contains(&status) && !matches!(status, 408 | 429) {
                     return Err(error);
                 }
@@ -101,6 +105,7 @@ async fn fetch(url: &str, address: Address, path: &str) -> Result<Vec<u8>, Sourc
             Err(error) if is_final(&error) => return Err(SourceError::Fetch { url, error }),
             Err(error) => SourceError::Fetch { url, error },
         };
+
         if attempts == ATTEMPTS_MAX {
             let error = Box::new(error);
             return Err(SourceError::GaveUp { attempts, error });
@@ -111,7 +116,7 @@ async fn fetch(url: &str, address: Address, path: &str) -> Result<Vec<u8>, Sourc
     }
 }
 
-/// Whether a retry would have the same result.
+/// Returns whether a retry would fail in the same way.
 fn is_final(error: &client::Error) -> bool {
     let client::Error::NoMember(tried) = error else {
         return false;

@@ -9,24 +9,24 @@ const DEPTH_MAX: usize = 32;
 /// Maximum number of `|` in an action; each nests a call.
 const PIPES_MAX: usize = 32;
 
-/// An expression.
+/// A parsed expression of a Go template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expression {
-    /// A string.
+    /// A string literal, with its escapes decoded.
     Text(String),
     /// A number, `true`, `false` or `nil`, as it is written.
     Literal(String),
-    /// `.`
+    /// The current value, written as `.`.
     Dot,
     /// `$name`, without the `$`.
     Variable(String),
-    /// `x.Name`, or `x.Name.Other`.
+    /// A field access such as `x.Name` or `x.Name.Other`.
     Fields(Box<Expression>, String),
     /// A function and its arguments.
     Call(String, Vec<Expression>),
 }
 
-/// An action that assigns: the variables, whether they are new, and the value.
+/// A pipeline and the variables that receive its value, if any. `is_new` is true for `:=`, which declares them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Assignment {
     pub(super) variables: Vec<String>,
@@ -44,21 +44,20 @@ enum Token {
     Space,
 }
 
-/// Parse a pipeline, with or without variables before it; none if it is not valid.
+/// Parses a pipeline, with or without a leading assignment. Returns `None` if the syntax is invalid.
 pub(super) fn parse(text: &str) -> Option<Assignment> {
     let mut parser = Parser {
         tokens: tokens(text)?,
         at: 0,
     };
-    if parser
+    let pipes = parser
         .tokens
         .iter()
-        .filter(|token| **token == Token::Mark("|"))
-        .count()
-        > PIPES_MAX
-    {
+        .filter(|token| **token == Token::Mark("|"));
+    if pipes.count() > PIPES_MAX {
         return None;
     }
+
     let mut variables = Vec::new();
     let mut is_new = false;
     let assigns = |token: &Token| matches!(token, Token::Mark(":=" | "="));
@@ -73,9 +72,14 @@ pub(super) fn parse(text: &str) -> Option<Assignment> {
         }
         parser.at = end + 1;
     }
+
     let value = parser.pipeline(0)?;
     parser.skip_space();
-    (parser.at == parser.tokens.len()).then_some(Assignment {
+    if parser.at != parser.tokens.len() {
+        return None;
+    }
+
+    Some(Assignment {
         variables,
         is_new,
         value,
@@ -102,7 +106,7 @@ impl Parser {
         is_next
     }
 
-    /// Commands separated by `|`: the value of each is the last argument of the next.
+    /// Parses commands separated by `|`. The value of each command becomes the last argument of the next.
     fn pipeline(&mut self, depth: usize) -> Option<Expression> {
         let mut value = self.command(depth)?;
         loop {
@@ -130,16 +134,17 @@ impl Parser {
         {
             arguments.push(self.operand(depth)?);
         }
+
         if arguments.is_empty() {
             return Some(first);
         }
-        let Expression::Call(_, of_call) = &mut first else {
+        let Expression::Call(_, call_arguments) = &mut first else {
             return None;
         };
-        if !of_call.is_empty() {
+        if !call_arguments.is_empty() {
             return None;
         }
-        *of_call = arguments;
+        *call_arguments = arguments;
         Some(first)
     }
 
@@ -164,7 +169,8 @@ impl Parser {
             }
             Token::Mark(_) | Token::Space => return None,
         };
-        // Fields of a value in parentheses.
+
+        // Parse the field accesses that may follow parentheses, as in `(x).Name`.
         while let Some(Token::Word(word)) = self.tokens.get(self.at)
             && let Some(fields) = word.strip_prefix('.').filter(|fields| !fields.is_empty())
         {
@@ -179,7 +185,7 @@ fn with_fields(value: Expression, fields: &str) -> Expression {
     Expression::Fields(Box::new(value), String::from(fields))
 }
 
-/// Whether a number means the same in Go and in Jinja: `010` is octal in Go.
+/// Returns whether `word` is a decimal number that Go and Jinja read alike. `010` is not, because Go reads it as octal.
 fn is_decimal(word: &str) -> bool {
     let (whole, fraction) = word.split_once('.').unwrap_or((word, "0"));
     let is_whole = whole == "-0"
@@ -189,7 +195,7 @@ fn is_decimal(word: &str) -> bool {
     is_whole && fraction.parse::<u64>().is_ok()
 }
 
-/// The value of one word.
+/// Parses a word as a field access, a variable, a literal or a function name.
 fn operand(word: &str) -> Option<Expression> {
     if let Some(fields) = word.strip_prefix('.') {
         return Some(match fields {
@@ -197,6 +203,7 @@ fn operand(word: &str) -> Option<Expression> {
             fields => with_fields(Expression::Dot, fields),
         });
     }
+
     let (first, fields) = match word.split_once('.') {
         Some((first, fields))
             if !word.starts_with(|first: char| first.is_ascii_digit() || first == '-') =>
@@ -205,6 +212,7 @@ fn operand(word: &str) -> Option<Expression> {
         }
         _ => (word, None),
     };
+
     let value = if let Some(name) = first.strip_prefix('$') {
         Expression::Variable(String::from(name))
     } else if matches!(first, "true" | "false" | "nil") || is_decimal(first) {
@@ -214,6 +222,7 @@ fn operand(word: &str) -> Option<Expression> {
     } else {
         return None;
     };
+
     Some(fields.map_or(value.clone(), |fields| with_fields(value, fields)))
 }
 
@@ -252,7 +261,7 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
     Some(tokens)
 }
 
-/// A string after its opening quote.
+/// Reads the rest of a string literal after its opening quote, and decodes its escapes.
 fn quoted(letters: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {
@@ -263,7 +272,7 @@ fn quoted(letters: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
                 't' => '\t',
                 'r' => '\r',
                 letter @ ('"' | '\'' | '\\') => letter,
-                // Numeric escapes are not used in configuration files.
+                // Reject other escapes, such as numeric ones, which configuration files do not use.
                 _ => return None,
             }),
             letter => text.push(letter),

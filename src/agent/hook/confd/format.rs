@@ -1,4 +1,4 @@
-//! Values as Go prints them. Where Go would print a complaint such as `<no value>` or `%!d(string=a)`, these fail.
+//! Formats values as Go does. Where Go would print a marker such as `<no value>` or `%!d(string=a)`, an error is returned.
 
 use data_encoding::{HEXLOWER, HEXUPPER};
 use minijinja::Error;
@@ -7,7 +7,7 @@ use minijinja::value::{Value, ValueKind};
 use super::value::{Pair, as_float, entries, integer, is_nil, mismatch, text};
 use crate::agent::hook::reconcile::template::text::{check_size, invalid};
 
-/// Prints a value as `%v` does.
+/// Formats a value as Go's `%v` does.
 pub(super) fn show(value: &Value) -> Result<String, Error> {
     let kind = value.kind();
     if is_nil(value) {
@@ -22,6 +22,7 @@ pub(super) fn show(value: &Value) -> Result<String, Error> {
     if !matches!(kind, ValueKind::Seq | ValueKind::Map) {
         return Ok(as_float(value).map_or_else(|| value.to_string(), show_float));
     }
+
     let items = entries(value)?.into_iter().map(|(key, item)| {
         let item = if item.is_none() {
             String::from("<nil>")
@@ -34,6 +35,7 @@ pub(super) fn show(value: &Value) -> Result<String, Error> {
             item
         })
     });
+
     let items = items.collect::<Result<Vec<_>, Error>>()?.join(" ");
     Ok(format!(
         "{}[{items}]",
@@ -50,9 +52,10 @@ fn show_float(number: f64) -> String {
     }
 }
 
-/// Prints values as `print` does: with a space between two that are not strings.
+/// Formats values as Go's `print` does, with a space between adjacent values if neither is a string.
 pub(super) fn print(values: &[Value]) -> Result<String, Error> {
-    let (mut out, mut follows_string) = (String::new(), true);
+    let mut out = String::new();
+    let mut follows_string = true;
     for value in values {
         if !follows_string && value.as_str().is_none() {
             out.push(' ');
@@ -64,7 +67,7 @@ pub(super) fn print(values: &[Value]) -> Result<String, Error> {
     Ok(out)
 }
 
-/// A format of `printf`: texts, each with the verb that follows it.
+/// A parsed `printf` format: literal segments, each with the verb (such as `%s`) that follows it.
 pub(super) struct Format<'f>(Vec<(&'f str, Option<Verb<'f>>)>);
 
 struct Verb<'f> {
@@ -80,33 +83,40 @@ impl<'f> Format<'f> {
     pub(super) fn parse(mut rest: &'f str, count: usize) -> Result<Self, &'static str> {
         const COUNT: &str = "the format is for another number of arguments";
         const VERBS: &str = "a format may have the verbs v, s, q, t, d, b, o, x, X and f, with the flags -, + and 0";
-        let (mut parts, mut next, mut is_reordered) = (Vec::new(), 0, false);
+
+        let mut parts = Vec::new();
+        let mut next = 0;
+        let mut is_reordered = false;
         while let Some((before, after)) = rest.split_once('%') {
             if let Some(after) = after.strip_prefix('%') {
                 parts.extend([(before, None), ("%", None)]);
                 rest = after;
                 continue;
             }
+
             let end = after
                 .find(|letter: char| letter.is_ascii_alphabetic())
                 .ok_or(VERBS)?;
             let letter = char::from(after.as_bytes()[end]);
             let verb = Verb::parse(&after[..end], letter, next).ok_or(VERBS)?;
             is_reordered |= after[..end].contains('[');
-            (next, rest) = (verb.argument + 1, &after[end + 1..]);
+            next = verb.argument + 1;
+            rest = &after[end + 1..];
             if next > count {
                 return Err(COUNT);
             }
             parts.push((before, Some(verb)));
         }
+
         parts.push((rest, None));
-        (next == count || is_reordered)
-            .then_some(Self(parts))
-            .ok_or(COUNT)
+        if next != count && !is_reordered {
+            return Err(COUNT);
+        }
+        Ok(Self(parts))
     }
 }
 
-/// Prints values as `printf` does.
+/// Formats values as Go's `printf` does.
 pub(super) fn printf(format: &str, values: &[Value]) -> Result<String, Error> {
     let mut out = String::new();
     for (before, verb) in Format::parse(format, values.len()).map_err(invalid)?.0 {
@@ -120,7 +130,7 @@ pub(super) fn printf(format: &str, values: &[Value]) -> Result<String, Error> {
 }
 
 impl<'f> Verb<'f> {
-    /// Parses `FLAGS WIDTH .PRECISION [ARGUMENT]`.
+    /// Parses the options between `%` and the verb's letter: `FLAGS WIDTH .PRECISION [ARGUMENT]`.
     fn parse(options: &'f str, letter: char, next: usize) -> Option<Self> {
         let number = |digits: &str| format!("0{digits}").parse::<u16>().ok();
         let (options, argument) = match options.split_once('[') {
@@ -134,12 +144,17 @@ impl<'f> Verb<'f> {
             Some((options, digits)) => (options, Some(number(digits)?.into())),
             None => (options, None),
         };
+
         let width = options.trim_start_matches(['-', '+', '0']);
         let flags = options.strip_suffix(width)?;
         let is_known = "vsqtdboxXf".contains(letter)
             && (precision.is_none() || "sfd".contains(letter))
             && (!flags.contains('+') || "df".contains(letter));
-        is_known.then_some(Self {
+        if !is_known {
+            return None;
+        }
+
+        Some(Self {
             flags,
             width: number(width)?,
             precision,
@@ -161,6 +176,7 @@ impl<'f> Verb<'f> {
                 items.collect::<Result<Vec<_>, _>>()?.join(" ")
             ));
         }
+
         let mut out = match (self.letter, value.as_str()) {
             ('v', _) => show(value)?,
             ('s', _) => text(value)?
@@ -178,9 +194,11 @@ impl<'f> Verb<'f> {
             ('X', Some(text)) => HEXUPPER.encode(text.as_bytes()),
             _ => self.print_integer(integer(value)?),
         };
+
         if self.flags.contains('+') && !out.starts_with('-') {
             out.insert(0, '+');
         }
+
         let (at, fill) = if self.flags.contains('-') {
             (out.len(), " ")
         } else if self.flags.contains('0') && (self.letter != 'd' || self.precision.is_none()) {
@@ -199,7 +217,9 @@ impl<'f> Verb<'f> {
     }
 
     fn print_integer(&self, number: i64) -> String {
-        let (sign, size) = (if number < 0 { "-" } else { "" }, number.unsigned_abs());
+        let sign = if number < 0 { "-" } else { "" };
+        let size = number.unsigned_abs();
+
         match (self.letter, self.precision.unwrap_or(1)) {
             ('b', _) => format!("{sign}{size:b}"),
             ('o', _) => format!("{sign}{size:o}"),
@@ -211,7 +231,7 @@ impl<'f> Verb<'f> {
     }
 }
 
-/// Returns a string literal of Go.
+/// Quotes `text` as a Go string literal.
 fn quote(text: &str) -> String {
     let escape = |letter: char| {
         if let Some(at) = "\x07\x08\t\n\x0b\x0c\r\"\\".find(letter) {
@@ -220,11 +240,12 @@ fn quote(text: &str) -> String {
         match u32::from(letter) {
             0x20..0x7f => letter.to_string(),
             code @ ..0x80 => format!("\\x{code:02x}"),
-            // After another character, Rust escapes only those that are not printable.
+            // Keep printable characters. The leading `a` stops `escape_debug` from escaping combining marks too.
             _ if format!("a{letter}").escape_debug().count() == 2 => letter.to_string(),
             code @ ..0x1_0000 => format!("\\u{code:04x}"),
             code => format!("\\U{code:08x}"),
         }
     };
+
     format!("\"{}\"", text.chars().map(escape).collect::<String>())
 }

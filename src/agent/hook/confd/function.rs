@@ -1,4 +1,4 @@
-//! Calls of a Go template as Jinja: most become methods of the object `confd`.
+//! Translates the function calls of a Go template to Jinja. Most become method calls on the `confd` object.
 
 use super::expression::Expression;
 use super::format::Format;
@@ -27,7 +27,7 @@ impl Kind {
     }
 }
 
-/// An expression of Jinja that needs no parentheses.
+/// A Jinja expression and its type. The text can be used as an operand without added parentheses.
 #[derive(Clone, Debug)]
 pub(super) struct Code {
     pub(super) text: String,
@@ -43,7 +43,7 @@ impl Code {
     }
 }
 
-/// Translates a call, whose `arguments` have become `values`. The error is the reason for a refusal.
+/// Translates a function call, or returns why that is impossible. `values` are the already translated `arguments`.
 pub(super) fn call(
     name: &str,
     arguments: &[Expression],
@@ -54,6 +54,7 @@ pub(super) fn call(
     if let ("printf", [Expression::Text(format), rest @ ..]) = (name, arguments) {
         Format::parse(format, rest.len())?;
     }
+
     let kind = match (name, values.len()) {
         ("not", 1) => return Ok(Code::new(format!("(not {})", texts[0]), Other)),
         ("and" | "or", 1..) => {
@@ -66,7 +67,7 @@ pub(super) fn call(
             let pairs: Vec<String> = texts.chunks(2).map(|pair| pair.join(": ")).collect();
             return Ok(Code::new(format!("{{{}}}", pairs.join(", ")), Other));
         }
-        // confd does not reverse the result of `gets`.
+        // Keep the order, because confd's `reverse` has no effect on the result of `gets`.
         ("reverse", 1) if first == Pairs => return Ok(values[0].clone()),
         ("reverse", 1) if matches!(first, Texts | SortedPairs) => first,
         ("reverse", _) => {
@@ -91,6 +92,7 @@ pub(super) fn call(
         | ("eq" | "index", 2..) => Other,
         _ => return Err(refusal(name)),
     };
+
     Ok(Code::new(
         format!("confd.{name}({})", texts.join(", ")),
         kind,

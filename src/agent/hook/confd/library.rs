@@ -1,4 +1,4 @@
-//! The functions of confd and of Go templates that read no keys. Jinja's own differ from them at the edges.
+//! The functions of confd and of Go templates that read no keys. Jinja's built-in equivalents differ in edge cases.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,12 +12,12 @@ use crate::agent::hook::reconcile::template::text::{
 };
 use crate::yaml::scalar::decode_base64;
 
-/// The longest result of `seq`.
+/// Maximum number of items that `seq` may return.
 const SEQUENCE_MAX: i64 = 100_000;
 
-/// Calls a function.
+/// Calls the confd or Go template function `name`.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
-    // A line break in the result is the template's own unless a value has brought one in.
+    // Allow control characters, such as line breaks, in the result only if they come from the template, not from a value.
     let to_value = |text: String| {
         if find_control(&text).is_some() && arguments.iter().all(is_clean) {
             Value::from_safe_string(text)
@@ -25,6 +25,7 @@ pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
             Value::from(text)
         }
     };
+
     Ok(match (name, arguments) {
         ("json" | "jsonArray" | "atoi" | "parseBool" | "base64Decode", [x]) => {
             parse(name, text(x)?)?
@@ -111,7 +112,7 @@ fn make_text(name: &str, arguments: &[Value]) -> Result<String, Error> {
         }
         ("base", [x]) => base(text(x)?).to_owned(),
         ("dir", [x]) => dir(text(x)?),
-        // Go maps each character to one character.
+        // Keep a character whose upper case has several characters, because Go only maps one to one.
         ("toUpper", [x]) => {
             let upper = |letter: char| letter.to_uppercase().to_string().parse().unwrap_or(letter);
             text(x)?.chars().map(upper).collect()
@@ -166,7 +167,7 @@ fn parse(name: &str, text: &str) -> Result<Value, Error> {
                     .map(|items| serde_json::Value::Array(items.unwrap_or_default()))
             };
             Some(from_json(json.map_err(|error| {
-                // The message about a wrong type quotes the value.
+                // Replace serde's message for a type mismatch, because it would reveal the value.
                 if error.is_data() {
                     return invalid(format!("a value is JSON of another type than {name} reads"));
                 }
@@ -174,6 +175,7 @@ fn parse(name: &str, text: &str) -> Result<Value, Error> {
             })?))
         }
     };
+
     value.ok_or_else(|| invalid(format!("{name} cannot parse a value")))
 }
 
@@ -195,10 +197,14 @@ fn compare(name: &str, x: &Value, y: &Value) -> Result<bool, Error> {
     if is_equality && (is_nil(x) || is_nil(y)) {
         return Ok((is_nil(x) == is_nil(y)) == (name == "eq"));
     }
+
     let is_ordered = x.is_number() || x.as_str().is_some();
-    if x.kind() != y.kind() || x.is_integer() != y.is_integer() || !(is_ordered || is_equality) {
+    let has_same_type = x.kind() == y.kind() && x.is_integer() == y.is_integer();
+    let supports_operator = is_ordered || is_equality;
+    if !has_same_type || !supports_operator {
         return Err(mismatch("two values of the same type to compare", x));
     }
+
     Ok(match name {
         "eq" => x == y,
         "ne" => x != y,
@@ -224,7 +230,9 @@ fn index(x: &Value, at: &Value) -> Result<Value, Error> {
     if at.as_str().is_some() {
         return Err(mismatch("a mapping", x));
     }
-    let (at, length) = (integer(at)?, length(x)?);
+
+    let at = integer(at)?;
+    let length = length(x)?;
     let found = usize::try_from(at).ok().filter(|at| *at < length);
     let at = found.ok_or_else(|| invalid("the index is out of range"))?;
     x.as_str().map_or_else(
@@ -239,10 +247,13 @@ fn to_range(x: &Value, bounds: &[Value]) -> Result<std::ops::Range<usize>, Error
             usize::try_from(integer(bound)?).map_err(invalid)
         })
     };
-    let (start, end) = (bound(0, 0)?, bound(1, length(x)?)?);
-    (start <= end && end <= length(x)?)
-        .then_some(start..end)
-        .ok_or_else(|| invalid("the slice is out of range"))
+
+    let start = bound(0, 0)?;
+    let end = bound(1, length(x)?)?;
+    if start > end || end > length(x)? {
+        return Err(invalid("the slice is out of range"));
+    }
+    Ok(start..end)
 }
 
 /// Returns the last component of a path.
@@ -251,9 +262,10 @@ pub(super) fn base(path: &str) -> &str {
     last.unwrap_or(if path.is_empty() { "." } else { "/" })
 }
 
-/// Returns the path up to its last slash, in its shortest form.
+/// Returns the normalized directory part of a path, like Go's `path.Dir`.
 fn dir(path: &str) -> String {
-    let (mut parts, is_absolute) = (Vec::new(), path.starts_with('/'));
+    let is_absolute = path.starts_with('/');
+    let mut parts = Vec::new();
     for part in path.rsplit_once('/').unwrap_or_default().0.split('/') {
         match part {
             "" | "." => {}
@@ -263,6 +275,7 @@ fn dir(path: &str) -> String {
             _ => parts.push(part),
         }
     }
+
     match parts.join("/") {
         path if is_absolute => format!("/{path}"),
         path if path.is_empty() => String::from("."),

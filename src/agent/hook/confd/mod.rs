@@ -1,6 +1,9 @@
-//! confd's template resources as hooks: `resource` reads the TOML file and writes the hook, `scan` finds the actions
-//! of a Go template, `expression` parses them, `template`, `function` and `writer` translate them. A converted
-//! template calls confd's functions, which are in `view`, `library`, `format` and `value`. Pure.
+//! Converts confd's template resources to hooks. This module does no I/O.
+//!
+//! - `resource` parses the TOML file and generates the hook file.
+//! - `scan` finds the actions of a Go template, and `expression` parses them.
+//! - `template`, `function` and `writer` translate the actions to Jinja.
+//! - `view`, `library`, `format` and `value` implement confd's functions, which a converted template calls.
 //!
 //! An untranslatable form becomes a call of a function that does not exist, so that the hook fails and names it,
 //! in place of writing a wrong file.
@@ -22,16 +25,16 @@ mod tests;
 pub(crate) use resource::Resource;
 pub(super) use view::add as add_functions;
 
-/// The number of remarks that are reported for a template, and for unknown keys.
+/// Maximum number of remarks about a template. The same limit applies to the unknown keys of a resource.
 const REMARKS_MAX: usize = 50;
 
-/// Something that was not translated, or that differs from confd.
+/// A message about a construct that was not translated, or that behaves differently than in confd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Remark {
-    /// The line of the template; none if it is about the resource.
+    /// The line in the template, or `None` if the remark is about the resource file.
     pub(crate) line: Option<usize>,
-    /// The message.
+    /// The explanation that is shown to the user.
     pub(crate) text: String,
-    /// Whether it must be completed by hand.
+    /// Whether the user must finish the conversion by hand.
     pub(crate) is_error: bool,
 }

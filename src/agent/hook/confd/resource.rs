@@ -1,4 +1,4 @@
-//! A template resource of confd, and the hook's file that does the same.
+//! Parses a confd template resource and generates the equivalent hook file.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::agent::hook::subject::{Api, DEPTH_MAX};
 use crate::util::user_file::{SIZE_MAX, excerpt};
 use crate::yaml::scalar::parse_integer;
 
-/// The table `[template]` of a resource. An empty text, and a negative id, are not set.
+/// The `[template]` table of a confd resource. Empty strings and negative IDs mean "not set".
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Resource {
@@ -42,7 +42,7 @@ pub(crate) struct Resource {
 pub(crate) struct ResourceError(String);
 
 impl Resource {
-    /// Parses a resource. `prefix` is that of confd's own configuration, which takes precedence; empty for none.
+    /// Parses a resource. `prefix` is confd's global prefix; unless it is empty, it overrides the resource's prefix.
     pub(crate) fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
         let file = text.parse::<Table>().map_err(|error| {
             let before = error
@@ -55,6 +55,7 @@ impl Resource {
                 excerpt(error.message())
             ))
         })?;
+
         let Some(Value::Table(table)) = to_lowercase(file).remove("template") else {
             return Err(ResourceError(String::from("it has no table [template]")));
         };
@@ -65,6 +66,7 @@ impl Resource {
         if resource.src.is_empty() || resource.dest.is_empty() {
             return Err(ResourceError(String::from("`src` and `dest` are required")));
         }
+
         resource.prefix = clean(if prefix.is_empty() {
             &resource.prefix
         } else {
@@ -94,6 +96,7 @@ impl Resource {
             scalar(&self.dest),
             self.options(&mut errors)
         );
+
         let problems = parse(&format!("{head}    inline: x"))
             .err()
             .unwrap_or_default();
@@ -101,6 +104,7 @@ impl Resource {
         for error in &errors {
             template.insert_str(0, &format!("{{{{ convert_by_hand({}) }}}}", quote(error)));
         }
+
         let mut hook = format!("{head}    inline: {}\n", block(&template));
         if !self.reload_cmd.trim().is_empty() {
             hook.push_str(&format!("command: {}\n", json(&self.reload_cmd)));
@@ -108,6 +112,7 @@ impl Resource {
         if hook.len() as u64 > SIZE_MAX {
             errors.push(String::from("the hook file is larger than 1 MiB"));
         }
+
         for (texts, is_error) in [(errors, true), (self.notes(&keys), false)] {
             remarks.extend(texts.into_iter().map(|text| Remark {
                 line: None,
@@ -129,15 +134,14 @@ impl Resource {
 
     /// Returns the lines for `mode`, `owner` and `check`.
     fn options(&self, errors: &mut Vec<String>) -> String {
-        // confd reads a number as Go writes it, and applies its permission bits only.
+        // Match confd, which parses the mode as a Go integer literal and applies only the permission bits.
         let mode = parse_integer(&self.mode, true).filter(|mode| *mode >= 0);
         let mode = mode.map_or_else(|| self.mode.clone(), |mode| format!("{:04o}", mode & 0o777));
-        if self.mode.starts_with('0')
-            && self.mode.contains(['8', '9'])
-            && !self.mode.contains(['x', 'X'])
-        {
+        let is_octal = self.mode.starts_with('0') && !self.mode.contains(['x', 'X']);
+        if is_octal && self.mode.contains(['8', '9']) {
             errors.push(String::from("`mode` is not an octal number"));
         }
+
         let ids = [self.uid, self.gid].map(|id| {
             id.filter(|id| *id >= 0)
                 .map(|id| id.to_string())
@@ -148,12 +152,14 @@ impl Resource {
         } else {
             ids.join(":")
         };
+
         let check = self.check().unwrap_or_else(|| {
             errors.push(String::from(
                 "`check_cmd` has an action other than {{.src}}",
             ));
             self.check_cmd.clone()
         });
+
         let options = [("mode", mode), ("owner", owner), ("check", check)];
         let given = options.iter().filter(|(_, value)| !value.trim().is_empty());
         given
@@ -178,6 +184,7 @@ impl Resource {
                 excerpt(name)
             )
         });
+
         let others = [
             (
                 !self.keys.is_empty()
@@ -199,6 +206,7 @@ impl Resource {
                 "`check_cmd` does not name the new file, {{.src}}, so it checks the old one",
             ),
         ];
+
         let others = others
             .into_iter()
             .filter(|(applies, _)| *applies)
@@ -206,7 +214,7 @@ impl Resource {
         unknown.chain(others).collect()
     }
 
-    /// Returns whether no key of the resource contains all others.
+    /// Returns whether the resource's keys form several disjoint subtrees.
     pub(crate) fn has_separate_keys(&self) -> bool {
         keep_outermost(self.full_keys()).len() > 1
     }
@@ -235,7 +243,7 @@ impl Resource {
         keys
     }
 
-    /// Returns the error for a key of the resource that is hidden from the hook's key above it.
+    /// Returns an error message if a key of the resource is hidden, so that watching its ancestor in `hook_keys` misses it.
     fn find_hidden_key(&self, hook_keys: &[String], api: Api) -> Option<String> {
         self.full_keys().find_map(|key| {
             let root = hook_keys.iter().find(|root| is_within(&key, root))?;
@@ -245,9 +253,9 @@ impl Resource {
     }
 }
 
-/// Removes the clean keys that repeat another or are below it, and keeps the order of the rest.
+/// Removes duplicate keys and keys below another key, preserving the order. The keys must be normalized.
 fn keep_outermost(keys: impl Iterator<Item = String>) -> Vec<String> {
-    // In the order of paths, the keys of a directory follow it directly.
+    // Sort by path component, so that the descendants of a key directly follow it.
     let mut numbered: Vec<(usize, String)> = keys.enumerate().collect();
     numbered.sort_by(|(_, left), (_, right)| left.split('/').cmp(right.split('/')));
     numbered.dedup_by(|(_, key), (_, previous)| is_within(key, previous));
@@ -256,7 +264,7 @@ fn keep_outermost(keys: impl Iterator<Item = String>) -> Vec<String> {
     numbered.into_iter().map(|(_, key)| key).collect()
 }
 
-/// Returns the value of `key` in a hook's file.
+/// Formats the `key` setting of a hook file, as a scalar or a list.
 fn format_keys(keys: &[String]) -> String {
     let scalars: Vec<String> = keys.iter().map(|key| scalar(key)).collect();
     match scalars.as_slice() {
@@ -265,7 +273,7 @@ fn format_keys(keys: &[String]) -> String {
     }
 }
 
-/// Folds the names of a table, which confd matches in any case.
+/// Converts the keys of a table to lower case, because confd matches them case-insensitively.
 fn to_lowercase(table: Table) -> Table {
     table
         .into_iter()
@@ -273,7 +281,7 @@ fn to_lowercase(table: Table) -> Table {
         .collect()
 }
 
-/// Returns a quoted scalar.
+/// Quotes `text` as a JSON string that is also a valid YAML scalar.
 fn json(text: &str) -> String {
     escape_for_yaml(&serde_json::Value::from(text).to_string())
 }
@@ -287,9 +295,9 @@ fn scalar(text: &str) -> String {
     }
 }
 
-/// Returns a template, which begins with a tag, as a literal block below `    inline:`.
+/// Formats a template as a YAML literal block for the `inline` setting. The template must begin with a Jinja tag.
 fn block(text: &str) -> String {
-    // YAML takes some other characters for line breaks.
+    // Fall back to a quoted string for characters that YAML forbids or treats as line breaks.
     let is_break = |letter: char| {
         matches!(
             letter,
@@ -301,6 +309,7 @@ fn block(text: &str) -> String {
     if !text.chars().all(is_literal) {
         return json(text);
     }
+
     let end = match (text.ends_with("\n\n"), text.ends_with('\n')) {
         (true, _) => "+",
         (false, true) => "",

@@ -1,6 +1,6 @@
-//! The texts and the actions of a Go template.
+//! Splits a Go template into literal text and `{{ }}` actions.
 
-/// White space, as trim markers remove it.
+/// The white space characters that the trim markers `{{-` and `-}}` remove.
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
 /// A part of a template.
@@ -8,32 +8,39 @@ pub(super) enum Piece<'t> {
     Text(&'t str),
     /// White space that a trim marker removes.
     Trimmed(&'t str),
-    /// The line, and the text between `{{` and `}}` without trim markers and surrounding spaces.
+    /// An action's line number, and its text between `{{` and `}}` without trim markers and surrounding spaces.
     Action(usize, &'t str),
 }
 
-/// Splits a template. An action without an end keeps its `{{`, so that it cannot be parsed.
+/// Splits a template into pieces. An unterminated action is returned as `{{`, so that parsing it fails later.
 pub(super) fn scan(mut rest: &str) -> Vec<Piece<'_>> {
-    let (mut pieces, mut line) = (Vec::new(), 1);
+    let mut pieces = Vec::new();
+    let mut line = 1;
     while let Some((text, after)) = rest.split_once("{{") {
         let first_line = line + text.matches('\n').count();
         let Some(end) = find_end(after) else {
             pieces.extend([Piece::Text(text), Piece::Action(first_line, "{{")]);
             return pieces;
         };
-        let (mut action, mut before, mut next) = (&after[..end], text, &after[end + 2..]);
+
+        let mut action = &after[..end];
+        let mut before = text;
+        let mut next = &after[end + 2..];
         if let Some(body) = action
             .strip_prefix('-')
             .filter(|body| body.starts_with(SPACE))
         {
-            (action, before) = (body, text.trim_end_matches(SPACE));
+            action = body;
+            before = text.trim_end_matches(SPACE);
         }
         if let Some(body) = action
             .strip_suffix('-')
             .filter(|body| body.ends_with(SPACE))
         {
-            (action, next) = (body, next.trim_start_matches(SPACE));
+            action = body;
+            next = next.trim_start_matches(SPACE);
         }
+
         let taken = &after[..after.len() - next.len()];
         pieces.extend([
             Piece::Text(before),
@@ -41,20 +48,23 @@ pub(super) fn scan(mut rest: &str) -> Vec<Piece<'_>> {
             Piece::Action(first_line, action.trim()),
             Piece::Trimmed(&taken[end + 2..]),
         ]);
-        (line, rest) = (first_line + taken.matches('\n').count(), next);
+        line = first_line + taken.matches('\n').count();
+        rest = next;
     }
+
     pieces.push(Piece::Text(rest));
     pieces.retain(|piece| !matches!(piece, Piece::Text("")));
     pieces
 }
 
-/// Returns the end of an action: `}}` outside of quotes and of a comment.
+/// Returns the offset of the `}}` that ends an action, skipping quoted strings and comments.
 fn find_end(text: &str) -> Option<usize> {
     let comment = text.trim_start_matches(['-', ' ', '\t', '\n']);
     if comment.starts_with("/*") {
         let inside = text.find("*/")?;
         return text[inside..].find("}}").map(|end| inside + end);
     }
+
     let mut quote = None;
     let mut letters = text.char_indices();
     while let Some((at, letter)) = letters.next() {

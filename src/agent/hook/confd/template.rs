@@ -1,4 +1,4 @@
-//! From a Go template to Jinja: actions become tags, and each variable gets a name of its own.
+//! Translates a Go template to Jinja: actions become tags, and each variable gets a unique name.
 
 use std::collections::{HashMap, HashSet};
 
@@ -9,7 +9,7 @@ use super::writer::{Writer, quote};
 use super::{REMARKS_MAX, Remark};
 use crate::util::user_file::excerpt;
 
-/// Names that mean something in a template.
+/// Keywords and built-in names, which generated Jinja variables must not use.
 #[rustfmt::skip]
 const RESERVED: &[&str] = &[
     "False", "None", "True", "and", "break", "caller", "confd", "continue", "debug", "dict", "elif", "else", "env",
@@ -34,30 +34,30 @@ enum Block {
     Macro,
 }
 
-/// The meaning of names inside a block.
+/// The variables and the value of `.` inside a block.
 #[derive(Default)]
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The variables by their names in Go; `None` for one that confd has reordered in place.
+    /// The Jinja code for each Go variable. `None` marks a list that is unusable because confd reorders it in place.
     variables: HashMap<String, Option<Code>>,
-    /// Those that the condition declares, which `else` sees too.
-    of_condition: HashMap<String, Option<Code>>,
+    /// The variables declared in the block's condition, which stay visible in its `else` branch.
+    condition_variables: HashMap<String, Option<Code>>,
 }
 
 /// A translation in progress.
 #[derive(Default)]
 struct Translation {
     writer: Writer,
-    /// The macros, which come first; while one is written, the body.
+    /// The inactive output buffer. It holds the macro definitions, and is swapped with `writer` while a macro is written.
     parked: Writer,
     scope: Scope,
     outer: Vec<Scope>,
-    /// The names that are taken, each with the last number appended to it.
+    /// The Jinja names in use, each with the highest numeric suffix that was generated for it.
     names: HashMap<String, usize>,
-    /// The macros by the names of their templates.
+    /// The name of the Jinja macro for each template declared with `define`.
     macros: HashMap<String, String>,
-    /// The variables that are assigned with `=`. They are namespaces, which a loop can change.
+    /// The variables that are reassigned with `=`. They become Jinja namespaces, so that assignments in a loop outlive it.
     mutable: HashSet<String>,
     line: usize,
     remarks: Vec<Remark>,
@@ -69,7 +69,10 @@ pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
     let mut this = Translation::default();
     this.names
         .extend(RESERVED.iter().map(|name| (String::from(*name), 1)));
-    pieces.iter().for_each(|piece| this.survey(piece));
+    pieces
+        .iter()
+        .for_each(|piece| this.collect_declarations(piece));
+
     let first = if this.macros.is_empty() {
         &mut this.writer
     } else {
@@ -77,6 +80,7 @@ pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
     };
     first.statement(header);
     first.gap.push('\n');
+
     for piece in pieces {
         match piece {
             Piece::Text(text) => this.writer.text(text),
@@ -94,6 +98,7 @@ pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
             break;
         }
     }
+
     if (1..=BLOCKS_MAX).contains(&this.outer.len()) {
         this.fail("end", "a block has no end");
     }
@@ -107,25 +112,26 @@ fn split_keyword(action: &str) -> (&str, &str) {
     (word, rest.trim())
 }
 
-/// Splits a text after the quoted name of a template.
+/// Returns the quoted template name at the start of `text`, and the remaining text.
 fn split_name(text: &str) -> Option<(&str, &str)> {
     let (name, rest) = text.strip_prefix(['"', '`'])?.split_once(['"', '`'])?;
     Some((name, rest.trim()))
 }
 
 impl Translation {
-    /// Notes the templates and the mutable variables, which may be used before their actions.
-    fn survey(&mut self, piece: &Piece<'_>) {
+    /// Records template definitions and reassigned variables in a first pass, because earlier actions may refer to them.
+    fn collect_declarations(&mut self, piece: &Piece<'_>) {
         let Piece::Action(_, action) = piece else {
             return;
         };
+
         let (word, rest) = split_keyword(action);
         if let ("define", Some((name, _))) = (word, split_name(rest)) {
-            let own = self.new_name(&format!("template_{name}"));
-            self.macros.insert(name.to_owned(), own);
+            let jinja_name = self.new_name(&format!("template_{name}"));
+            self.macros.insert(name.to_owned(), jinja_name);
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            // That of `:=` ends with the colon, and is the name of no variable.
+            // A declaration needs no special case: `$x :=` records `x :`, which matches no variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -137,6 +143,7 @@ impl Translation {
         {
             return self.writer.comment(comment.trim());
         }
+
         match split_keyword(action) {
             (word @ ("if" | "with"), rest) => self.condition(Block::If, rest, word == "with"),
             ("else", rest) if !self.outer.is_empty() => self.otherwise(rest),
@@ -174,23 +181,26 @@ impl Translation {
         else {
             return (self.refuse(text, UNKNOWN_FORM), false);
         };
+
         let value = self.value(&value);
         let Some(name) = variables.first() else {
             return (value, false);
         };
+
         if is_new {
-            let own = self.new_name(name);
+            let jinja_name = self.new_name(name);
             self.writer
-                .statement(&format!("set {own} = {}", value.text));
-            return (self.bind(name, own, value.kind), true);
+                .statement(&format!("set {jinja_name} = {}", value.text));
+            return (self.bind(name, jinja_name, value.kind), true);
         }
-        match self.variable(name).filter(|_| self.mutable.contains(name)) {
-            Some(variable) => {
+
+        match self.variable(name) {
+            Some(variable) if self.mutable.contains(name) => {
                 self.writer
                     .statement(&format!("set {} = {}", variable.text, value.text));
                 (variable, true)
             }
-            None => (self.refuse(text, "the variable cannot be set here"), false),
+            Some(_) | None => (self.refuse(text, "the variable cannot be set here"), false),
         }
     }
 
@@ -198,19 +208,21 @@ impl Translation {
         self.open(block);
         let (mut value, _) = self.pipeline(pipeline);
         if sets_dot {
-            let own = self.new_name("item");
+            let jinja_name = self.new_name("item");
             self.writer
-                .statement(&format!("set {own} = {}", value.text));
-            value.text = own;
+                .statement(&format!("set {jinja_name} = {}", value.text));
+            value.text = jinja_name;
             self.scope.dot = Some(value.clone());
         }
-        self.scope.of_condition = self.scope.variables.clone();
+
+        self.scope.condition_variables = self.scope.variables.clone();
         self.writer.statement(&format!("if {}", value.text));
     }
 
     fn otherwise(&mut self, rest: &str) {
         self.scope.dot = self.outer.last().and_then(|scope| scope.dot.clone());
-        self.scope.variables = self.scope.of_condition.clone();
+        self.scope.variables = self.scope.condition_variables.clone();
+
         let condition = match split_keyword(rest) {
             ("", "") => return self.writer.statement("else"),
             ("if", rest) if parse(rest).is_some_and(|parsed| !parsed.variables.is_empty()) => {
@@ -231,8 +243,10 @@ impl Translation {
             Some(parsed) => (parsed.variables, self.value(&parsed.value)),
             None => (Vec::new(), self.refuse(rest, UNKNOWN_FORM)),
         };
+
         self.open(Block::For);
-        let (kind, list) = (list.kind.item(), list.text);
+        let kind = list.kind.item();
+        let list = list.text;
         let item = self.new_name(variables.last().map_or("item", String::as_str));
         if let [name, _] = variables.as_slice() {
             let key = self.new_name(name);
@@ -245,6 +259,7 @@ impl Translation {
         } else {
             self.writer.statement(&format!("for {item} in {list}"));
         }
+
         self.scope.dot = Some(Code::new(&item, kind));
         if let Some(name) = variables.last() {
             self.bind(name, item, kind);
@@ -254,20 +269,22 @@ impl Translation {
     fn define(&mut self, rest: &str) {
         std::mem::swap(&mut self.writer, &mut self.parked);
         self.open(Block::Macro);
-        let own = split_name(rest).and_then(|(name, _)| self.macros.get(name).cloned());
-        let own = own.unwrap_or_else(|| self.refuse(rest, UNKNOWN_FORM).text);
+        let jinja_name = split_name(rest).and_then(|(name, _)| self.macros.get(name).cloned());
+        let jinja_name = jinja_name.unwrap_or_else(|| self.refuse(rest, UNKNOWN_FORM).text);
         let item = self.new_name("item");
-        self.writer.statement(&format!("macro {own}({item})"));
+        self.writer
+            .statement(&format!("macro {jinja_name}({item})"));
         self.scope.dot = Some(self.bind("", item, Kind::Other));
     }
 
     fn include(&mut self, rest: &str) {
         let found = split_name(rest)
             .and_then(|(name, value)| Some((self.macros.get(name)?.clone(), value)));
-        let Some((own, value)) = found else {
+        let Some((jinja_name, value)) = found else {
             return self.fail(rest, "the template is not defined in this file");
         };
-        // confd passes no value to the whole template.
+
+        // Pass `none` for a top-level `.` or `$`, because confd runs the template without data.
         let is_nothing = value.is_empty()
             || value == "." && self.scope.dot.is_none()
             || value == "$" && self.variable("").is_none();
@@ -276,7 +293,7 @@ impl Translation {
         } else {
             self.pipeline(value).0.text
         };
-        self.writer.print(&format!("{own}({value})"));
+        self.writer.print(&format!("{jinja_name}({value})"));
     }
 
     fn open(&mut self, block: Block) {
@@ -293,6 +310,7 @@ impl Translation {
         if let Some(outer) = self.outer.pop() {
             self.scope = outer;
         }
+
         match block {
             Block::Whole => self.fail("end", "there is no block to end"),
             Block::If => self.writer.statement("endif"),
@@ -330,7 +348,7 @@ impl Translation {
                 let values: Vec<Code> = arguments.iter().map(|value| self.value(value)).collect();
                 let reorders =
                     matches!(name.as_str(), "reverse" | "sortByLength" | "sortKVByLength");
-                if reorders && !arguments.iter().all(|list| self.give_up(list)) {
+                if reorders && !arguments.iter().all(|list| self.invalidate_list(list)) {
                     return self.refuse(name, "confd would change this list in place");
                 }
                 function::call(name, arguments, &values)
@@ -351,11 +369,12 @@ impl Translation {
         }
     }
 
-    /// Bars the further use of a list that confd reorders in place. Returns false if that is not possible.
-    fn give_up(&mut self, list: &Expression) -> bool {
+    /// Forbids later uses of a list that confd reorders in place. Returns false if such uses cannot be ruled out.
+    fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));
         };
+
         for scope in std::iter::once(&mut self.scope).chain(self.outer.iter_mut().rev()) {
             if let Some(variable) = scope.variables.get_mut(name) {
                 *variable = None;
@@ -375,27 +394,29 @@ impl Translation {
         scope.variables.get(name)?.clone()
     }
 
-    /// Declares the variable `name` of Go, whose value is in the variable `own`.
-    fn bind(&mut self, name: &str, own: String, kind: Kind) -> Code {
-        let mut code = Code::new(own, kind);
+    /// Binds the Go variable `name` to the Jinja variable `jinja_name` in the current scope.
+    fn bind(&mut self, name: &str, jinja_name: String, kind: Kind) -> Code {
+        let mut code = Code::new(jinja_name, kind);
         if self.mutable.contains(name) {
             let cell = self.new_name(name);
             self.writer
                 .statement(&format!("set {cell} = namespace(value={})", code.text));
             code = Code::new(format!("{cell}.value"), Kind::Other);
         }
+
         self.scope
             .variables
             .insert(name.to_owned(), Some(code.clone()));
         code
     }
 
-    /// Returns a valid name, like `wanted`, that nothing else has.
+    /// Returns a unique, valid Jinja identifier derived from `wanted`.
     fn new_name(&mut self, wanted: &str) -> String {
         let mut stem = excerpt(wanted).replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
         if !stem.starts_with(|first: char| first.is_ascii_alphabetic()) {
             stem.insert(0, 'v');
         }
+
         let mut name = stem.clone();
         while self.names.contains_key(&name) {
             let number = self.names.entry(stem.clone()).or_default();
@@ -406,7 +427,7 @@ impl Translation {
         name
     }
 
-    /// Reports something that is not translated. The returned code makes the hook fail.
+    /// Reports an untranslatable construct, and returns code that makes the hook fail when it renders.
     fn refuse(&mut self, what: &str, reason: &str) -> Code {
         let what = excerpt(what);
         if self.remarks.len() < REMARKS_MAX {

@@ -29,7 +29,7 @@ impl Object for Pair {
     }
 }
 
-/// Returns the error for a value of another type.
+/// Returns the error for a value that does not have the `expected` type.
 pub(super) fn mismatch(expected: &str, found: &Value) -> Error {
     if found.is_undefined() {
         return ErrorKind::UndefinedError.into();
@@ -47,14 +47,17 @@ pub(super) fn text(value: &Value) -> Result<&str, Error> {
 }
 
 pub(super) fn integer(value: &Value) -> Result<i64, Error> {
-    value
-        .as_i64()
-        .filter(|_| value.is_integer())
-        .ok_or_else(|| mismatch("an integer", value))
+    match value.as_i64() {
+        Some(number) if value.is_integer() => Ok(number),
+        Some(_) | None => Err(mismatch("an integer", value)),
+    }
 }
 
 pub(super) fn as_float(value: &Value) -> Option<f64> {
-    (value.is_number() && !value.is_integer()).then(|| f64::try_from(value.clone()).ok())?
+    if !value.is_number() || value.is_integer() {
+        return None;
+    }
+    f64::try_from(value.clone()).ok()
 }
 
 pub(super) fn list(value: &Value) -> Result<Vec<Value>, Error> {
@@ -64,7 +67,7 @@ pub(super) fn list(value: &Value) -> Result<Vec<Value>, Error> {
     Ok(value.try_iter()?.collect())
 }
 
-/// Whether a value is an absent field, or null.
+/// Returns whether a value is undefined or null.
 pub(super) fn is_nil(value: &Value) -> bool {
     value.is_undefined() || value.is_none()
 }

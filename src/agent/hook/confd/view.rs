@@ -20,24 +20,27 @@ use crate::agent::hook::reconcile::template::trace;
 struct View {
     tree: Arc<Tree>,
     variables: Arc<BTreeMap<String, String>>,
-    /// Empty, or a clean key.
+    /// The normalized key prefix without a trailing slash; empty for the root.
     prefix: String,
     /// The keys of the resource, with the prefix.
     keys: Vec<String>,
 }
 
-/// Adds `confd_resource(keys=[...], prefix=...)`, which returns the object.
+/// Registers the template function `confd_resource(keys=[...], prefix=...)`, which creates the `confd` object.
 pub(in crate::agent::hook) fn add(
     engine: &mut Environment<'static>,
     tree: &Arc<Tree>,
     variables: &Arc<BTreeMap<String, String>>,
 ) {
-    let (tree, variables) = (Arc::clone(tree), Arc::clone(variables));
+    let tree = Arc::clone(tree);
+    let variables = Arc::clone(variables);
+
     engine.add_function("confd_resource", move |options: Kwargs| {
         let prefix = clean(options.get::<Option<&str>>("prefix")?.unwrap_or_default());
         let keys = options.get::<Value>("keys")?.try_iter()?;
         let keys = keys.map(|key| trace::check_watched(&tree, &format!("{prefix}/{key}")));
         options.assert_all_used()?;
+
         Ok::<_, Error>(Value::from_object(View {
             keys: keys.collect::<Result<_, _>>()?,
             prefix: prefix.trim_end_matches('/').to_owned(),
@@ -64,6 +67,7 @@ impl Object for View {
                 trace::show_key(&self.tree, &format!("{}{key}", self.prefix))
             ))
         };
+
         Ok(match (name, arguments) {
             ("exists", [key]) => self.get(text(key)?).is_some().into(),
             ("get", [key]) => Value::from_object(self.get(text(key)?).ok_or_else(|| missing(key))?),
@@ -78,7 +82,7 @@ impl Object for View {
                 .collect(),
             ("getvs", [pattern]) => {
                 let mut pairs = self.matches(state, text(pattern)?)?;
-                pairs.sort_by(|one, other| one.value.cmp(&other.value));
+                pairs.sort_by(|left, right| left.value.cmp(&right.value));
                 pairs.into_iter().map(|pair| pair.value).collect()
             }
             ("ls" | "lsdir", [key]) => self.list(state, text(key)?, name == "ls")?.into(),
@@ -97,7 +101,7 @@ impl Object for View {
     }
 }
 
-/// Returns the longest key that all of these clean keys are at or below.
+/// Returns the longest common path prefix of the normalized `keys`.
 fn find_common_key(keys: &[String]) -> String {
     let mut common = keys.first().cloned().unwrap_or_default();
     for key in keys {
@@ -120,9 +124,11 @@ impl View {
     }
 
     fn to_pair(&self, node: &TreeNode) -> Option<Pair> {
-        let value = Some(node)
-            .filter(|node| self.is_visible(node))
-            .and_then(trace::read)?;
+        if !self.is_visible(node) {
+            return None;
+        }
+
+        let value = trace::read(node)?;
         let key = node.key.strip_prefix(&self.prefix)?;
         let key = if key.is_empty() { "/" } else { key }.into();
         Some(Pair { key, value })
@@ -142,6 +148,7 @@ impl View {
                 trace::show_key(&self.tree, pattern)
             ))
         })?;
+
         let nodes = glob(state, &self.tree, &parsed.below(&self.prefix))?;
         Ok(nodes
             .into_iter()
@@ -156,9 +163,11 @@ impl View {
         if with_files && self.get(key).is_some() {
             return Ok(vec![library::base(key).to_owned()]);
         }
-        let (mut names, mut scanned) = (Vec::new(), 0);
+
+        let mut names = Vec::new();
+        let mut scanned = 0;
         for child in self.tree.children(&clean(&format!("{}{key}", self.prefix))) {
-            // confd lists no directory of the root.
+            // Omit subdirectories when listing `/`, as confd does.
             let is_wanted = child.value.is_some() && with_files || child.is_dir && key != "/";
             if is_wanted && self.has_value(child, &mut scanned) {
                 names.push(child.name().to_owned());
@@ -174,7 +183,9 @@ impl View {
         charge_scan(state, scanned).map(|()| names)
     }
 
-    /// Returns the subdirectories of `key` that lead to a key of the resource. The tree has no nodes above the hook's keys.
+    /// Returns the subdirectories of `key` that are ancestors of the resource's keys.
+    ///
+    /// They are derived from the key names, because the tree has no nodes above the watched keys.
     fn list_unwatched(&self, key: &str, scanned: &mut usize) -> Vec<String> {
         let directory = format!("{}/", clean(&format!("{}{key}", self.prefix)));
 
@@ -193,7 +204,7 @@ impl View {
         names
     }
 
-    /// Whether a visible key is at or below a node.
+    /// Returns whether `node` or a descendant has a value that the template may read.
     fn has_value(&self, node: &TreeNode, scanned: &mut usize) -> bool {
         *scanned += 1;
         self.is_visible(node)

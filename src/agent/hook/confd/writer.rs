@@ -1,10 +1,11 @@
-//! The text of a converted template.
+//! Builds the Jinja source of a converted template.
 
 use crate::agent::hook::reconcile::template::text::find_control;
 
-/// Writes texts and tags.
+/// An output buffer for literal text and Jinja tags.
 ///
-/// White space that Go trims stays for the layout, with a trim marker, wherever Jinja would trim no more than that.
+/// To preserve the layout, white space that Go trims is written with a Jinja trim marker. It is dropped instead if
+/// the marker would also trim significant white space.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,
@@ -21,6 +22,7 @@ impl Writer {
             self.out.insert(self.out.len() - 2, '-');
             self.out.push_str(&gap);
         }
+
         self.out
             .push_str(&text.replace("{%", "{{ '{%' }}").replace("{#", "{{ '{#' }}"));
         self.follows_tag = false;
@@ -46,6 +48,7 @@ impl Writer {
         } else {
             self.out.extend([&gap, open, "-"]);
         }
+
         self.out.extend([" ", inside, " ", close]);
         self.follows_tag = true;
     }
@@ -58,7 +61,7 @@ impl Writer {
     }
 }
 
-/// Returns a string literal. Its line breaks are the template's own, so they may be printed.
+/// Quotes `text` as a Jinja string literal. A literal with control characters is marked `safe`, so that it may be printed.
 pub(super) fn quote(text: &str) -> String {
     let escapes = [
         ('\\', r"\\"),
@@ -72,6 +75,7 @@ pub(super) fn quote(text: &str) -> String {
         .fold(text.to_owned(), |text, (letter, escape)| {
             text.replace(*letter, escape)
         });
+
     if find_control(text).is_some() {
         format!("('{escaped}' | safe)")
     } else {

@@ -209,6 +209,8 @@ class SimulatedHost:
 
     async def follow_rollout(self, hook: Hook, news: dict[str, Any]) -> None:
         while True:
+            # A real hook keeps this digest out of the URL.
+            news.pop("proven", None)
             turn = quote(json.dumps({"group": self.describe_rollout(hook), "known": news}), safe="")
             target = f"/v2/self?wait=true&after={news['revision']}&turn={turn}&long=true"
             news = await self.send("GET", target, FORWARDED).read_json()

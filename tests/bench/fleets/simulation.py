@@ -19,6 +19,8 @@ from .simulated_host import CHANGED_VALUE, Crowd, SimulatedHost
 from .site import SERVICES, make_hooks
 
 STARTS_AT_ONCE = 10
+# A real host is not idle before that: its first long polls end after 30 s, and it counts as starting for 60 s.
+SETTLE_SECONDS_MIN = 60
 # The share by which the rate of a request may differ from a real host's.
 RATE_TOLERANCE = 0.1
 # The metrics of the requests that stay open. Only the last one includes the waits for drains and turns.
@@ -99,7 +101,7 @@ def check_registrations(site: OxetcdSite, count: int) -> None:
 
 def observe(args: Namespace, site: OxetcdSite, recorded: OxetcdSite, crowd: Crowd) -> dict[str, float]:
     count = args.simulated_hosts
-    time.sleep(args.settle)
+    time.sleep(max(args.settle, SETTLE_SECONDS_MIN))
 
     entries = site.count_log_entries()
     real_before = count_logged_requests(recorded)

@@ -1,4 +1,4 @@
-//! Applying v3 commands, and reading without one.
+//! Applying v3 commands, and serving reads that bypass the log.
 
 use std::sync::Arc;
 
@@ -8,12 +8,13 @@ use crate::access::{Author, GUEST, Principal, ROOT};
 use crate::cluster::ClusterVersion;
 use crate::store::{Alarm, ClusterTime, CommandId, EXPIRE_MAX, Store};
 
-/// The bounds on the ranges of one role.
+/// Maximum number of key ranges that one role can be granted.
 const GRANTS_MAX: usize = 1000;
+/// Maximum length of the start or end key of a granted range.
 const GRANT_KEY_BYTES_MAX: usize = 4096;
 
 impl Store {
-    /// Applies a v3 entry of `term`. Returns `None` if its id was applied before.
+    /// Authorizes and applies a v3 log entry. Returns `None` if a command with this `id` was already applied.
     pub(crate) fn apply_v3_entry(
         &mut self,
         stamp: ClusterTime,
@@ -27,6 +28,7 @@ impl Store {
                 self.v3.leases.enter_term(term, self.clock);
             }
             self.authorize(&command.caller, &command.operation)?;
+
             let operation = &command.operation;
             match author {
                 _ if self.is_tracked_operation(operation) => {
@@ -39,7 +41,7 @@ impl Store {
         })
     }
 
-    /// Authorizes and carries out an operation that only reads.
+    /// Authorizes and executes a read-only operation.
     ///
     /// # Errors
     ///
@@ -54,10 +56,13 @@ impl Store {
 
     /// Returns whether the leader of `term` has to propose [`Operation::Maintain`].
     pub(crate) fn needs_maintenance(&self, term: u64, now: ClusterTime) -> bool {
-        let (keyspace, leases) = (&self.v3.keyspace, &self.v3.leases);
-        // Nobody can renew a lease of a cluster that is forming. Its first v3 entry gives each its full TTL.
+        let keyspace = &self.v3.keyspace;
+        let leases = &self.v3.leases;
+
+        // Ignore leases while the cluster is forming, because nobody can renew them yet. The first v3 entry restarts their TTLs.
         let has_leases = leases.count() > 0 && !self.is_forming();
-        has_leases && (leases.term != term || leases.first_due(now).is_some())
+        let has_lease_work = has_leases && (leases.term != term || leases.first_due(now).is_some());
+        has_lease_work
             || !keyspace.is_swept_to(keyspace.compacted)
             || self.automatic_compaction(now).is_some()
     }
@@ -88,9 +93,11 @@ impl Store {
                 permission,
             } => self.set_permissions(role, [(range.detached(), *permission)].into())?,
             Operation::Announce { member, url } => {
-                match url.as_ref().filter(|_| self.members.get(*member).is_some()) {
-                    Some(url) => self.v3.urls.insert(*member, url.clone()),
-                    None => self.v3.urls.remove(member),
+                match url {
+                    Some(url) if self.members.get(*member).is_some() => {
+                        self.v3.urls.insert(*member, url.clone())
+                    }
+                    Some(_) | None => self.v3.urls.remove(member),
                 };
             }
             Operation::Maintain => self.maintain(),
@@ -106,7 +113,7 @@ impl Store {
         }
     }
 
-    /// Removes a lease, and its keys in one revision. Returns their number.
+    /// Removes a lease, and deletes its keys in one revision. Returns the number of keys deleted.
     fn remove_lease(&mut self, id: LeaseId) -> usize {
         let keys: Vec<_> = self.v3.leases.keys(id).cloned().collect();
         let count = keys.len();
@@ -124,14 +131,16 @@ impl Store {
         {
             removed += self.remove_lease(id).max(1);
         }
-        // The sweep comes first, so that running watches have until the next step to pass a new compaction.
+
+        // Sweep before compacting, so that running watches have until the next maintenance step to read past the compaction.
         self.v3.keyspace.sweep();
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;
         }
     }
 
-    /// Returns the revision at which a step of maintenance compacts. From cluster version 4 only the leader decides that.
+    /// Returns the revision at which [`Operation::Maintain`] compacts, if any. From cluster version 4 it never compacts,
+    /// because the leader decides on compactions instead.
     fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
         let keyspace = &self.v3.keyspace;
         if self.version >= ClusterVersion::V4 {
@@ -143,7 +152,7 @@ impl Store {
         }
     }
 
-    /// Changes ranges of a role: all of them, or none.
+    /// Applies changes to a role's v3 permissions atomically.
     pub(in crate::store) fn set_permissions(
         &mut self,
         role: &str,
@@ -152,6 +161,7 @@ impl Store {
         if role != ROOT && !self.access.roles.contains_key(role) {
             return Err(Error::RoleNotFound);
         }
+
         let mut ranges = self.v3.grants.0.get(role).cloned().unwrap_or_default();
         let mut longest = 0;
         for (range, permission) in changes {
@@ -167,6 +177,7 @@ impl Store {
         if ranges.len() > GRANTS_MAX || longest > GRANT_KEY_BYTES_MAX {
             return Err(Error::TooManyGrants);
         }
+
         self.v3.remove_role(role);
         if !ranges.is_empty() {
             let grants = Arc::make_mut(&mut self.v3.grants);

@@ -14,7 +14,8 @@ impl Store {
     ///
     /// - [`Error::NotEnabled`]: the cluster version is too low.
     /// - [`Error::PermissionDenied`]: the caller is a host that was revoked.
-    /// - [`Error::UserEmpty`], [`Error::InvalidToken`]: access control is on, and the caller is no current user.
+    /// - [`Error::UserEmpty`], [`Error::InvalidToken`]: access control is on, and the caller is anonymous or its
+    ///   login has expired.
     pub(crate) fn rights(&self, caller: &Principal) -> Result<Rights<'_>, Error> {
         if !self.has_v3() {
             return Err(Error::NotEnabled);
@@ -22,6 +23,7 @@ impl Store {
         if !self.hosts.admits(caller) {
             return Err(Error::PermissionDenied);
         }
+
         let host = self.find_host_name(caller);
         let rights = |caller: &Principal| Ok(self.v3.grants.rights(&self.access, caller, host)?);
         let Some(name) = caller.certified_name() else {
@@ -30,7 +32,8 @@ impl Store {
         if !self.access.enabled || self.version < ClusterVersion::V4 {
             return rights(caller);
         }
-        // As in etcd, such a name has no roles until a user gets it.
+
+        // Treat the certificate's name as a user name. As in etcd, it has no rights until such a user exists.
         match self.access.users.get(name) {
             Some(user) => rights(&Principal::User {
                 name: name.to_owned(),
@@ -55,10 +58,14 @@ impl Store {
                 | Operation::Announce { .. }
                 | Operation::Maintain => false,
             };
-        is_permitted.then_some(()).ok_or(Error::PermissionDenied)
+
+        if !is_permitted {
+            return Err(Error::PermissionDenied);
+        }
+        Ok(())
     }
 
-    /// Authorizes all comparisons and both branches.
+    /// Returns whether `rights` allow `op`. For a transaction, they must allow all comparisons and both branches.
     pub(crate) fn permits(&self, rights: &Rights<'_>, op: &Op) -> bool {
         match op {
             _ if rights.is_all() => true,
@@ -66,7 +73,8 @@ impl Store {
             Op::Put(put) => {
                 rights.permits_key(Write, &put.key)
                     && (!put.prev_kv || rights.permits_key(Read, &put.key))
-                    // Otherwise the caller could keep the lease's owner from renewing or revoking it.
+                    // Check the lease's keys too: by attaching a key, the caller could keep the owner from
+                    // renewing or revoking it.
                     && self.permits_lease(rights, Write, put.lease)
             }
             Op::Delete(delete) => {
@@ -81,7 +89,7 @@ impl Store {
         }
     }
 
-    /// Returns whether all keys of a lease may be read, or written.
+    /// Returns whether `rights` include the permission `need` for every key attached to a lease.
     pub(crate) fn permits_lease(&self, rights: &Rights<'_>, need: Permission, id: LeaseId) -> bool {
         rights.is_all() || (self.leases().keys(id)).all(|key| rights.permits_key(need, key))
     }

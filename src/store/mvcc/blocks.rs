@@ -1,38 +1,40 @@
-//! The changes of the keyspace in blocks, in which a watch finds its range without examining the other changes.
+//! Groups the change history into blocks, so that a watch can search each block for its range instead of scanning it.
 //!
-//! Blocks are no part of the replicated state: where they begin differs between members.
+//! Blocks are not part of the replicated state: their boundaries differ between members.
 
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
-/// Number of changes at which a block ends, with their revision. A watch examines about as many before it reaches a block.
+/// Number of changes per block, rounded up to a whole revision. A watch scans about this many before it reaches a block.
 const BLOCK_CHANGES: usize = 1024;
 
-/// The blocks of a keyspace, each with its changes as a `T`.
+/// The blocks of a keyspace's history. `T` holds the sorted changes of one block.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blocks<T> {
-    /// The complete ones, by their first revision.
+    /// The complete blocks, keyed by their first revision.
     closed: OrdMap<i64, Arc<Block<T>>>,
-    /// The first revision of the next one, and the number of its changes so far.
+    /// The first revision of the block that is being filled, and its number of changes so far.
     open: Option<(i64, usize)>,
 }
 
-/// Consecutive revisions.
+/// A run of consecutive revisions, from `first` to `last` inclusive.
 #[derive(Debug)]
 pub(super) struct Block<T> {
     pub(super) first: i64,
     pub(super) last: i64,
-    /// Its changes. The first watch that needs them sorts them.
+    /// The block's changes, sorted lazily by the first watch that needs them.
     pub(super) sorted: OnceLock<T>,
 }
 
 impl<T> Blocks<T> {
-    /// Adds the next revision, which has `count` changes. A large one is a block by itself, so that any watch reaches its start.
+    /// Adds the next revision, which has `count` changes.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
+        // Give a large revision its own block, because a watch can only use a block from its start.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }
+
         let (_, total) = self.open.get_or_insert((revision, 0));
         *total += count;
         if *total >= BLOCK_CHANGES {
@@ -42,7 +44,10 @@ impl<T> Blocks<T> {
 
     /// Removes the blocks that begin before `revision`.
     pub(super) fn remove_before(&mut self, revision: i64) {
-        self.open.take_if(|(first, _)| *first < revision);
+        if self.open.is_some_and(|(first, _)| first < revision) {
+            self.open = None;
+        }
+
         while let Some(&(first, _)) = self.closed.get_min()
             && first < revision
         {

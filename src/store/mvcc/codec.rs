@@ -15,7 +15,7 @@ use crate::store::encoding::binary::{
 };
 use crate::store::encoding::{self, USUAL_BYTES};
 
-/// Maximum nesting of transactions: more than validation allows.
+/// Maximum nesting depth of transactions that the decoder accepts. It exceeds the depth that validation allows.
 const DEPTH_MAX: usize = 130;
 
 /// The first byte of an operation.
@@ -33,12 +33,13 @@ mod kind {
     pub(super) const MAINTAIN: u8 = 11;
 }
 
-/// Encodes the body of a command.
+/// Encodes an operation and its caller as the body of a log command.
 pub(crate) fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
     let mut body = Vec::with_capacity(USUAL_BYTES);
     let out = &mut body;
     out.push(encoding::kind::V3);
     put_caller(out, caller);
+
     match operation {
         Operation::Kv(op) => put_op(out, op),
         Operation::Compact(revision) => put_integers(out, kind::COMPACT, [*revision]),
@@ -69,7 +70,7 @@ pub(crate) fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
     body.into()
 }
 
-/// Decodes the body of a command, which has to end with the reader's bytes.
+/// Decodes the body of a command. Trailing bytes are an error.
 pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Submission, Malformed> {
     reader.byte()?;
     let caller = caller(&mut reader)?;
@@ -166,6 +167,7 @@ fn put_op(out: &mut Vec<u8>, op: &Op) {
             for compare in &txn.compare {
                 put_compare(out, compare);
             }
+
             for branch in [&txn.success, &txn.failure] {
                 put_length(out, branch.len());
                 branch.iter().for_each(|op| put_op(out, op));
@@ -179,6 +181,7 @@ fn op(kind: u8, reader: &mut Reader<'_>, depth: usize) -> Result<Op, Malformed> 
         let ops = (0..reader.length()?).map(|_| op(reader.byte()?, reader, depth + 1));
         ops.collect::<Result<Vec<Op>, Malformed>>()
     };
+
     Ok(match kind {
         kind::RANGE => Op::Range(Range {
             limit: integer(reader)?,
@@ -256,7 +259,7 @@ fn put_integers<const N: usize>(out: &mut Vec<u8>, kind: u8, integers: [i64; N])
     }
 }
 
-/// Appends a signed integer, as the number with the same bits.
+/// Appends a signed integer, encoded as the unsigned number with the same bits.
 pub(super) fn put_integer(out: &mut Vec<u8>, integer: i64) {
     put_number(out, integer.cast_unsigned());
 }
@@ -281,8 +284,8 @@ pub(super) fn permission(reader: &mut Reader<'_>) -> Result<Permission, Malforme
     Permission::from_number(reader.byte()?.into()).ok_or(Malformed("unknown permission"))
 }
 
-fn one_of<T: Copy>(all: &[T], reader: &mut Reader<'_>) -> Result<T, Malformed> {
-    let found = all.get(usize::from(reader.byte()?));
+fn one_of<T: Copy>(variants: &[T], reader: &mut Reader<'_>) -> Result<T, Malformed> {
+    let found = variants.get(usize::from(reader.byte()?));
     found
         .copied()
         .ok_or(Malformed("unknown value of an option"))

@@ -9,14 +9,14 @@ use super::{KeyRange, KeyValue, LeaseId, Permission, Range, RangeView, Revision}
 use crate::access::Principal;
 use crate::cluster::MemberId;
 
-/// An operation in the log. It is authorized when it is applied, so a member that is behind cannot allow it by old rules.
+/// A logged operation and its caller. It is authorized at apply time, so a lagging member cannot allow it by stale rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Submission {
     pub(crate) caller: Principal,
     pub(crate) operation: Operation,
 }
 
-/// The renewals that a client has sent on one stream, as one entry. Leases that have ended are passed over.
+/// A batch of lease renewals from one client stream, logged as one entry. Leases that no longer exist are skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Renewals {
     pub(crate) caller: Principal,
@@ -47,7 +47,8 @@ pub enum Operation {
         member: MemberId,
         url: Option<String>,
     },
-    /// Expires leases, compacts automatically (below cluster version 4), and frees compacted versions, each in a bounded step. Only the leader proposes it.
+    /// Expires leases, compacts automatically (below cluster version 4), and frees compacted versions, each in a bounded
+    /// step. Only the leader proposes this operation.
     Maintain,
 }
 
@@ -60,12 +61,12 @@ pub enum Op {
     Txn(Txn),
 }
 
-/// A new version of a key.
+/// A request to write a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Put {
     pub key: Bytes,
     pub value: Bytes,
-    /// 0 for none.
+    /// The lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
     /// Whether the result has the previous version.
     pub prev_kv: bool,
@@ -110,7 +111,7 @@ pub enum Relation {
 }
 
 impl Relation {
-    /// All relations, in the order of etcd's numbers.
+    /// All relations, indexed by their values in etcd's API.
     pub(crate) const ALL: [Self; 4] = [Self::Equal, Self::Greater, Self::Less, Self::NotEqual];
 }
 
@@ -133,7 +134,7 @@ pub enum Reply {
     Done,
 }
 
-/// The result of an [`Op`]. Its `revision` is that of the keyspace as the transaction saw it at that point.
+/// The result of an [`Op`]. `revision` is the keyspace's revision right after the operation, as seen inside its transaction.
 #[derive(Clone, Debug)]
 pub enum OpResult {
     Range(Box<RangeView>),
@@ -153,7 +154,7 @@ pub enum OpResult {
 }
 
 impl OpResult {
-    /// Returns whether reading and converting its keys takes long enough to delay other requests.
+    /// Returns whether reading and converting the result's keys takes long enough to delay other requests.
     pub(crate) fn is_long(&self) -> bool {
         match self {
             Self::Range(view) => view.is_long(),
@@ -165,7 +166,7 @@ impl OpResult {
 }
 
 impl Operation {
-    /// Returns whether it may store new data.
+    /// Returns whether the operation may store new data.
     pub(crate) fn needs_space(&self) -> bool {
         matches!(self, Self::Grant { .. })
             || matches!(self, Self::Kv(op) if op.any(&|op| matches!(op, Op::Put(_))))
@@ -173,18 +174,18 @@ impl Operation {
 }
 
 impl Op {
-    /// Returns whether neither branch of it changes a key.
+    /// Returns whether the operation contains no put or delete, in any transaction branch.
     pub(crate) fn is_read_only(&self) -> bool {
         !self.any(&|op| matches!(op, Self::Put(_) | Self::Delete(_)))
     }
 
-    /// Returns whether it has ranges, and all of them accept the state of a member that is behind.
+    /// Returns whether the operation contains range reads, and all of them accept stale data.
     pub(crate) fn is_serializable(&self) -> bool {
         self.any(&|op| matches!(op, Self::Range(_)))
             && !self.any(&|op| matches!(op, Self::Range(range) if !range.serializable))
     }
 
-    /// Returns whether it, or an operation in one of its branches, passes the test.
+    /// Returns whether this operation or any nested operation satisfies `test`.
     fn any(&self, test: &impl Fn(&Self) -> bool) -> bool {
         test(self) || matches!(self, Self::Txn(txn) if txn.ops().any(|op| op.any(test)))
     }

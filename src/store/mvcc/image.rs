@@ -1,4 +1,4 @@
-//! The v3 state in an image, and its hash.
+//! The encoding of the v3 state in a snapshot image, and the state's hash.
 //!
 //! The records are the head, the leases, the versions that are older than all changes, and the changes in order. Inserting
 //! the versions in this order gives the same keyspace again.
@@ -18,7 +18,7 @@ use crate::store::encoding::binary::{
 };
 use crate::store::encoding::hash;
 
-/// The highest valid revision: far from an overflow.
+/// The highest revision that an image may contain. It leaves ample room below integer overflow.
 const REVISION_MAX: Revision = Revision::MAX / 2;
 
 const OUT_OF_ORDER: Malformed = Malformed("the v3 keyspace is out of order");
@@ -41,9 +41,13 @@ pub(in crate::store) enum Record<'a> {
 }
 
 impl State {
-    /// Returns its records.
+    /// Returns the records that make up the state's image, in the order in which they are written.
     pub(in crate::store) fn records(&self) -> impl Iterator<Item = Record<'_>> + Send {
-        let changes = self.keyspace.changes.values().flat_map(|all| all.iter());
+        let changes = self
+            .keyspace
+            .changes
+            .values()
+            .flat_map(|changes| changes.iter());
         let versions = self.keyspace.base().chain(changes);
         std::iter::once(Record::Head(self))
             .chain(
@@ -55,7 +59,7 @@ impl State {
             .chain([Record::End(self.hash().unwrap_or(0))])
     }
 
-    /// Returns its hash; `None` before the first v3 command.
+    /// Returns the hash of the v3 state, or `None` before the first v3 command.
     pub(in crate::store) fn hash(&self) -> Option<u64> {
         let is_unused = self.leases.term == 0 && self.keyspace.revision == 1;
         (!is_unused || self.leases.count() > 0).then(|| self.hash_when_used())
@@ -73,20 +77,23 @@ impl State {
             put_integer(out, revision);
         }
         put_number(out, self.leases.term);
+
         put_length(out, keyspace.marks.len());
         for (end, revision) in &keyspace.marks {
             put_number(out, end.as_nanos());
             put_integer(out, *revision);
         }
+
         put_length(out, self.urls.len());
         for (member, url) in &self.urls {
             put_member_id(out, *member);
             put_bytes(out, url.as_bytes());
         }
+
         self.put_grants(out);
     }
 
-    /// Returns the hash of the roles' ranges; `None` if there are none.
+    /// Returns the hash of all roles' v3 permissions, or `None` if there are none.
     pub(in crate::store) fn hash_grants(&self) -> Option<u64> {
         let mut grants = Vec::new();
         self.put_grants(&mut grants);
@@ -114,17 +121,22 @@ impl State {
             && (-1..=keyspace.revision).contains(&keyspace.compacted)
             && (0..=keyspace.compacted.max(0)).contains(&keyspace.swept);
         check(is_valid)?;
+
         self.leases.term = reader.number()?;
         for _ in 0..reader.length()? {
-            let (end, revision) = (ClusterTime::from_nanos(reader.number()?), integer(reader)?);
+            let end = ClusterTime::from_nanos(reader.number()?);
+            let revision = integer(reader)?;
             check(revision <= keyspace.revision)?;
             keyspace.marks.insert(end, revision);
         }
+
         for _ in 0..reader.length()? {
             (self.urls).insert(reader.member_id()?, reader.text()?.to_owned());
         }
+
         for _ in 0..reader.length()? {
-            let (role, mut ranges) = (reader.text()?.to_owned(), BTreeMap::new());
+            let role = reader.text()?.to_owned();
+            let mut ranges = BTreeMap::new();
             for _ in 0..reader.length()? {
                 ranges.insert(range(reader)?, permission(reader)?);
             }
@@ -135,7 +147,7 @@ impl State {
 }
 
 impl Record<'_> {
-    /// Appends the record.
+    /// Appends the encoded record to `out`.
     pub(in crate::store) fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Head(state) => {
@@ -166,15 +178,15 @@ impl Record<'_> {
     }
 }
 
-/// Decodes the records of the v3 state.
+/// An incremental decoder that rebuilds the v3 state from its records.
 #[derive(Default)]
 pub(in crate::store) struct Decoder {
     state: State,
     /// The kind of the last record.
     last: u8,
-    /// The changes of the last revision so far.
+    /// The changes decoded so far for the most recent revision.
     changes: Vec<Arc<KeyValue>>,
-    /// With it, versions and leases are hashed and counted, and not kept.
+    /// Counters for a verify-only pass. If set, versions and leases are hashed and counted instead of stored.
     pub(in crate::store) tally: Option<Tally>,
 }
 
@@ -183,7 +195,7 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that the swept revision has put.
+    /// The keys that were put at the revision up to which compaction has freed memory.
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -192,11 +204,12 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // The versions that this revision replaced are not in the image.
+            // Track the keys of the swept revision by name, because the versions that it replaced are not in the image.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),
         };
+
         let keys = (self.keys + usize::from(is_added)).checked_sub(is_removed.into());
         self.keys = keys.ok_or(OUT_OF_ORDER)?;
         Ok(())
@@ -204,7 +217,7 @@ impl Tally {
 }
 
 impl Decoder {
-    /// Decodes the next record. Returns the state after the last one.
+    /// Decodes the next record. Returns the complete state if this was the final record.
     pub(in crate::store) fn record(
         &mut self,
         reader: &mut Reader<'_>,
@@ -212,6 +225,7 @@ impl Decoder {
         let kind = reader.byte()?;
         check(kind >= self.last && (kind == kind::HEAD) == (self.last == 0))?;
         self.last = kind;
+
         match kind {
             kind::HEAD => self.state.read_head(reader)?,
             kind::LEASE => self.lease(reader)?,
@@ -230,6 +244,7 @@ impl Decoder {
             is_extended: reader.flag()?,
         };
         check(id != 0 && (TTL_MIN..=TTL_MAX).contains(&lease.ttl))?;
+
         let leases = &mut self.state.leases;
         match &mut self.tally {
             Some(tally) => {
@@ -252,12 +267,15 @@ impl Decoder {
             version: integer(reader)?,
             lease: integer(reader)?,
         });
-        let (revision, keyspace) = (version.mod_revision, &self.state.keyspace);
+
+        let revision = version.mod_revision;
+        let keyspace = &self.state.keyspace;
         let last = self.changes.last().map_or(0, |last| last.mod_revision);
         let is_base = revision < keyspace.swept;
         check((last..=keyspace.revision).contains(&revision))?;
         check((0..=REVISION_MAX).contains(&version.version))?;
         check(!is_base || current.is_none() && !version.is_tombstone())?;
+
         if let Some(tally) = &mut self.tally {
             tally.add(&version, keyspace.swept)?;
             self.state.keyspace.hash = keyspace.hash.wrapping_add(version.hash());
@@ -266,6 +284,7 @@ impl Decoder {
             }
             return Ok(());
         }
+
         self.state.keyspace.insert(&version);
         if !is_base {
             if revision > last {
@@ -292,6 +311,7 @@ impl Decoder {
             }
             state.leases.move_key(key, 0, version.lease);
         }
+
         let expected = match &self.tally {
             Some(tally) if tally.leases > 0 => state.hash_when_used(),
             Some(_) | None => state.hash().unwrap_or(0),
@@ -304,5 +324,5 @@ impl Decoder {
 }
 
 fn check(is_valid: bool) -> Result<(), Malformed> {
-    is_valid.then_some(()).ok_or(OUT_OF_ORDER)
+    if is_valid { Ok(()) } else { Err(OUT_OF_ORDER) }
 }

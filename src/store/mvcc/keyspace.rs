@@ -15,19 +15,19 @@ use crate::store::encoding::hash;
 /// A revision of the keyspace. It is signed, as in the API.
 pub type Revision = i64;
 
-/// Bytes that a version counts for besides its key and value: about its overhead in memory.
+/// Approximate memory overhead of a key version, which counts towards the quota in addition to its key and value.
 const VERSION_BYTES: usize = 256;
 
-/// Number of changes after which a step of the sweep ends, at the end of a revision.
+/// Number of changes that one call of [`Keyspace::sweep`] processes, rounded up to a whole revision.
 const SWEEP_CHANGES: usize = 4096;
 
 /// Minimum age of the versions that automatic compaction drops.
 const RETENTION: Duration = Duration::from_secs(600);
 
-/// Bytes of old versions above which they are dropped at that age.
+/// Total size of old versions above which automatic compaction drops the versions older than [`RETENTION`].
 const PAST_BYTES_MAX: usize = 64 << 20;
 
-/// The precision of that age.
+/// The granularity with which the times of revisions are recorded for automatic compaction.
 const MARK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
@@ -39,17 +39,17 @@ pub struct KeyValue {
     pub mod_revision: Revision,
     /// The number of puts since the key was created; 0 in a tombstone.
     pub version: i64,
-    /// 0 for none.
+    /// The lease that the key is attached to, or 0 for none.
     pub lease: LeaseId,
 }
 
 impl KeyValue {
-    /// Returns whether it records a deletion.
+    /// Returns whether this version records a deletion.
     pub(crate) fn is_tombstone(&self) -> bool {
         self.version == 0
     }
 
-    /// Returns the bytes that it counts for.
+    /// Returns the bytes that this version counts towards the quota.
     pub(super) fn bytes(&self) -> usize {
         self.key.len() + self.value.len() + VERSION_BYTES
     }
@@ -66,7 +66,7 @@ impl KeyValue {
     }
 }
 
-/// The versions of all keys. Those that are current are apart, so that a range does not pass over deleted keys.
+/// The versions of all keys. Current versions have their own map, so that a range read does not scan deleted keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Versions {
     pub(super) live: OrdMap<Bytes, Arc<KeyValue>>,
@@ -74,7 +74,7 @@ pub(super) struct Versions {
     past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
 }
 
-/// The puts and then the deletions of a block, each by key, with their positions in it.
+/// The changes of a block, each with its original position: first the puts, then the deletions, both sorted by key.
 pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
 
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
@@ -89,7 +89,7 @@ pub struct Keyspace {
     /// The changes of each revision from `swept` on, in the order in which they were made.
     pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
     pub(super) blocks: Blocks<SortedChanges>,
-    /// The last revision of each recent [`MARK_INTERVAL`] with a change, by the time of its end.
+    /// The last revision of each recent [`MARK_INTERVAL`] that had a change, keyed by the interval's end time.
     pub(super) marks: OrdMap<ClusterTime, Revision>,
     live_bytes: usize,
     past_bytes: usize,
@@ -115,12 +115,12 @@ impl Default for Keyspace {
 }
 
 impl Versions {
-    /// Returns the current versions in a range, by key.
+    /// Returns the current versions in a range, in key order.
     pub(super) fn current<'a>(
         &'a self,
         range: &'a KeyRange,
     ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
-        // A lookup is cheaper than an iterator.
+        // Look a single key up directly, which is cheaper than a range iterator.
         let is_single = range.end.is_empty();
         let single = is_single.then(|| self.live.get(&*range.key)).flatten();
         let many = (!is_single).then(|| within(&self.live, range));
@@ -128,7 +128,7 @@ impl Versions {
         single.into_iter().chain(many)
     }
 
-    /// Returns the versions in a range that were current at `revision`, by key.
+    /// Returns the versions in a range that were current at `revision`, in key order.
     pub(super) fn at<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -141,6 +141,8 @@ impl Versions {
         let mut changed = within(&self.past, range)
             .filter_map(move |(key, _)| self.superseded_at(key, revision))
             .peekable();
+
+        // Merge the two sorted sequences to keep the key order.
         std::iter::from_fn(move || match (unchanged.peek(), changed.peek()) {
             (Some(first), Some(second)) if first.key < second.key => unchanged.next(),
             (_, Some(_)) => changed.next(),
@@ -161,15 +163,16 @@ impl Versions {
         if live.is_some_and(|version| version.mod_revision <= revision) {
             return None;
         }
+
         let past = self.past.get(key)?;
-        // The comparison never reports equality: one revision can have several versions of a key.
+        // Use a comparison that never reports equality, to find the last of a key's several versions in one revision.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
             .filter(|version| !version.is_tombstone())
     }
 
-    /// Returns whether a range has more than `count` keys, or deleted keys if `with_past`.
+    /// Returns whether a range has more than `count` current keys or, if `with_past`, more than `count` keys with old versions.
     pub(super) fn has_more_than(&self, range: &KeyRange, with_past: bool, count: usize) -> bool {
         self.current(range).nth(count).is_some()
             || with_past && within(&self.past, range).nth(count).is_some()
@@ -209,10 +212,10 @@ impl Keyspace {
         limit: usize,
     ) -> impl Iterator<Item = &'a Arc<KeyValue>> {
         let first = self.versions.current(range).take(limit);
-        first.filter(|one| one.lease != 0)
+        first.filter(|version| version.lease != 0)
     }
 
-    /// Returns the current versions in a range, by key.
+    /// Returns the current versions in a range, in key order.
     pub(in crate::store) fn list_current<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -254,8 +257,10 @@ impl Keyspace {
             let was_leased = newest_first
                 .next()
                 .is_some_and(|version| version.lease != 0);
-            (last.is_tombstone() && last.mod_revision > after && !was_leased).then_some(key)
+            let is_deleted_since = last.is_tombstone() && last.mod_revision > after;
+            (is_deleted_since && !was_leased).then_some(key)
         });
+
         put.map(|version| &version.key)
             .chain(deleted)
             .cloned()
@@ -272,7 +277,7 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns the number of full steps of the sweep that the changes after `revision` will take.
+    /// Returns how many full [`Keyspace::sweep`] steps are needed to process the changes after `revision`.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -283,7 +288,7 @@ impl Keyspace {
         self.versions.live.len()
     }
 
-    /// Returns the bytes that all versions count for.
+    /// Returns the bytes that current and old versions together count towards the quota.
     pub(crate) fn bytes(&self) -> usize {
         self.live_bytes + self.past_bytes
     }
@@ -304,7 +309,7 @@ impl Keyspace {
         }
     }
 
-    /// Adds the newest version of a key, and returns the one that was current. [`Keyspace::commit`] has to follow.
+    /// Adds the newest version of a key, and returns the version that it replaces. Call [`Keyspace::commit`] afterwards.
     pub(super) fn insert(&mut self, version: &Arc<KeyValue>) -> Option<Arc<KeyValue>> {
         self.hash = self.hash.wrapping_add(version.hash());
         let live = &mut self.versions.live;
@@ -315,6 +320,7 @@ impl Keyspace {
             live.insert(version.key.clone(), version.clone())
         };
         self.live_bytes -= previous.as_deref().map_or(0, KeyValue::bytes);
+
         let tombstone = version.is_tombstone().then_some(version);
         for old in previous.iter().chain(tombstone) {
             self.past_bytes += old.bytes();
@@ -325,17 +331,19 @@ impl Keyspace {
                 }
             }
         }
+
         previous
     }
 
-    /// Makes the inserted versions the next revision, at the time `now`.
+    /// Commits the inserted versions as the next revision, and records the time `now` for automatic compaction.
     pub(super) fn commit(&mut self, changes: Arc<[Arc<KeyValue>]>, now: ClusterTime) {
         self.revision += 1;
         self.record(self.revision, changes);
+
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
-                // Of the marks that are old enough, only the last one matters.
+                // Drop all but the newest of the marks older than `RETENTION`, because compaction uses only the newest.
                 while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
                     self.marks = self.marks.without_min().1;
                 }
@@ -361,9 +369,12 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Returns the revision to compact at, if old versions take much memory and some have reached their age.
+    /// Returns the revision to compact at, if old versions exceed [`PAST_BYTES_MAX`] and some are older than [`RETENTION`].
     pub(crate) fn aged_compaction(&self, now: ClusterTime) -> Option<Revision> {
-        (self.past_bytes > PAST_BYTES_MAX).then(|| self.aged_revision(now))?
+        if self.past_bytes <= PAST_BYTES_MAX {
+            return None;
+        }
+        self.aged_revision(now)
     }
 
     /// Returns the last revision that is older than [`RETENTION`], unless it is compacted.
@@ -373,38 +384,46 @@ impl Keyspace {
         (*revision > self.compacted).then_some(*revision)
     }
 
-    /// Frees the next compacted versions. What remains depends only on the revision that the sweep has reached.
+    /// Frees the next batch of compacted versions. The resulting state depends only on the revision reached, not on batch sizes.
     pub(super) fn sweep(&mut self) {
         if self.swept >= self.compacted {
             return;
         }
+
         let mut count = 0;
         let mut later = self.changes.range(self.swept + 1..=self.compacted);
-        let full = later.find(|(_, changes)| {
+        let batch_end = later.find(|(_, changes)| {
             count += changes.len();
             count >= SWEEP_CHANGES
         });
-        self.swept = full.map_or(self.compacted, |(at, _)| *at);
+        self.swept = batch_end.map_or(self.compacted, |(at, _)| *at);
         self.blocks.remove_before(self.swept);
+
         let reached = self.changes.range(..=self.swept);
-        let reached: Vec<_> = reached.map(|(at, all)| (*at, all.clone())).collect();
+        let reached: Vec<_> = reached
+            .map(|(at, changes)| (*at, changes.clone()))
+            .collect();
         for (revision, changes) in reached {
             for change in changes.iter() {
                 self.prune(&change.key);
             }
-            // A watch may start at the compacted revision, and must get its deletions too.
+            // Keep the changes of the swept revision itself: a watch may start there, and must get its deletions too.
             if revision < self.swept {
                 self.changes.remove(&revision);
             }
         }
     }
 
-    /// Drops the versions of a key that neither a range nor a watch from the swept revision on can see.
+    /// Drops the versions of a key that are invisible to reads and watches at the swept revision or later.
     fn prune(&mut self, key: &[u8]) {
-        let Versions { live, past: all } = &mut self.versions;
-        let Some(past) = all.get_mut(key) else {
+        let Versions {
+            live,
+            past: past_by_key,
+        } = &mut self.versions;
+        let Some(past) = past_by_key.get_mut(key) else {
             return;
         };
+
         while let Some(oldest) = past.front() {
             let next = past.get(1).or_else(|| live.get(key));
             let is_hidden =
@@ -412,19 +431,22 @@ impl Keyspace {
             if oldest.mod_revision >= self.swept || !is_hidden {
                 return;
             }
+
             self.past_bytes -= oldest.bytes();
             self.hash = self.hash.wrapping_sub(oldest.hash());
             past.pop_front();
         }
-        all.remove(key);
+
+        past_by_key.remove(key);
     }
 
-    /// Continues at `revision`, compacted there, after a restore: clients may know later revisions, and have to list again.
+    /// Jumps to `revision` and compacts there. After a restore, this forces clients that have seen lost revisions to list again.
     pub(super) fn skip_to(&mut self, revision: Revision) {
-        (self.revision, self.compacted) = (revision, revision);
+        self.revision = revision;
+        self.compacted = revision;
     }
 
-    /// Returns the versions that are older than all changes: at most one of each key.
+    /// Returns the versions that predate the history in `changes`. Each key has at most one.
     pub(super) fn base(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
         let past = self.versions.past.values().filter_map(Vector::front);
         past.chain(self.versions.live.values())
@@ -441,6 +463,7 @@ impl Keyspace {
         while self.swept < self.compacted {
             self.sweep();
         }
+
         let later = self.changes.range(revision + 1..);
         let later = later.flat_map(|(_, changes)| changes.iter());
         Ok(later.fold(self.hash, |sum, version| sum.wrapping_sub(version.hash())))

@@ -12,11 +12,12 @@ use crate::store::encoding::hash;
 /// The id of a lease; 0 stands for none.
 pub type LeaseId = i64;
 
-/// The TTLs that are granted, in seconds: those of etcd with its default timing. A shorter one is raised.
+/// The minimum lease TTL in seconds, as in etcd with its default timing. A shorter TTL is raised to it.
 pub(super) const TTL_MIN: i64 = 2;
+/// The maximum lease TTL in seconds, as in etcd.
 pub(super) const TTL_MAX: i64 = 9_000_000_000;
 
-/// Bytes that a lease counts for.
+/// Bytes that a lease counts towards the quota.
 const LEASE_BYTES: usize = 128;
 
 /// A lease, without its keys.
@@ -25,7 +26,7 @@ pub(crate) struct Lease {
     /// The granted TTL, in seconds.
     pub(crate) ttl: i64,
     pub(crate) deadline: ClusterTime,
-    /// Whether a new leader has extended it since its last renewal.
+    /// Whether a new leader has extended the lease since its last renewal.
     pub(super) is_extended: bool,
 }
 
@@ -48,7 +49,7 @@ impl Lease {
     }
 }
 
-/// All leases.
+/// The table of all leases, with indexes of their deadlines and attached keys.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
@@ -61,17 +62,17 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Returns a lease.
+    /// Returns a lease's TTL and deadline, or `None` if the lease does not exist.
     pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
         self.by_id.get(&id).copied()
     }
 
-    /// Returns all leases, by id.
+    /// Returns all leases, ordered by id.
     pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = (LeaseId, Lease)> {
         self.by_id.iter().map(|(id, lease)| (*id, *lease))
     }
 
-    /// Returns the ids of all leases, by deadline.
+    /// Returns the ids of all leases, earliest deadline first.
     pub(crate) fn by_deadline(&self) -> impl Iterator<Item = LeaseId> {
         self.deadlines.iter().map(|(_, id)| *id)
     }
@@ -91,7 +92,7 @@ impl Leases {
         self.count() * LEASE_BYTES
     }
 
-    /// Returns the lease whose deadline passed first.
+    /// Returns the lease with the earliest deadline, if that deadline has passed.
     pub(super) fn first_due(&self, now: ClusterTime) -> Option<LeaseId> {
         let &(deadline, id) = self.deadlines.get_min()?;
         (deadline <= now).then_some(id)
@@ -106,24 +107,27 @@ impl Leases {
         } else if self.by_id.contains_key(&id) {
             return Err(Error::LeaseExists);
         }
+
         let ttl = ttl.max(TTL_MIN);
         self.set(id, Some(Lease::starting(ttl, now)));
         Ok(ttl)
     }
 
-    /// Gives a lease its full TTL, and returns that.
+    /// Restarts a lease's countdown at `now`, and returns its TTL.
     pub(super) fn renew(&mut self, id: LeaseId, now: ClusterTime) -> Result<i64, Error> {
         let ttl = self.get(id).ok_or(Error::LeaseNotFound)?.ttl;
         self.set(id, Some(Lease::starting(ttl, now)));
         Ok(ttl)
     }
 
-    /// Notes the term of an entry. In a new one each lease gets its full TTL, since nobody could renew it without a leader;
-    /// but only once for each renewal, so that repeated elections do not keep a dead holder's lease.
+    /// Records the Raft term of an entry. A new term restarts each lease's TTL, since nobody could renew it without a leader.
+    ///
+    /// A lease is extended only once per renewal, so that repeated elections do not keep a dead holder's lease alive.
     pub(super) fn enter_term(&mut self, term: u64, now: ClusterTime) {
         if std::mem::replace(&mut self.term, term) == term {
             return;
         }
+
         for (id, lease) in self.clone().all().filter(|(_, lease)| !lease.is_extended) {
             let extended = Lease {
                 is_extended: true,
@@ -142,12 +146,13 @@ impl Leases {
         }
     }
 
-    /// Adds, replaces or removes a lease. One that is removed must have no keys.
+    /// Adds or replaces a lease, or removes it if `lease` is `None`. A lease must have no keys when it is removed.
     pub(super) fn set(&mut self, id: LeaseId, lease: Option<Lease>) {
         let previous = match lease {
             Some(lease) => self.by_id.insert(id, lease),
             None => self.by_id.remove(&id),
         };
+
         if let Some(previous) = previous {
             self.deadlines.remove(&(previous.deadline, id));
             self.hash = self.hash.wrapping_sub(previous.hash(id));
@@ -158,7 +163,7 @@ impl Leases {
         }
     }
 
-    /// Moves a key from one lease to another; either may be none.
+    /// Moves a key from one lease to another. An id of 0 stands for no lease.
     pub(super) fn move_key(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
         if from != to && from != 0 {
             self.keys.remove(&(from, key.clone()));

@@ -1,4 +1,4 @@
-//! A keyspace that continues one of etcd.
+//! Importing a v3 keyspace from etcd's data.
 
 use std::sync::Arc;
 
@@ -9,8 +9,9 @@ use crate::store::codec::access_codec::hash_rules;
 use crate::store::encoding::hash;
 
 impl Store {
-    /// Fills an unused keyspace with leases, which get their full TTL, and with the versions that remain after a compaction at
-    /// `compacted` (-1 for none), in the order in which they were written. It continues at `revision`.
+    /// Fills an unused keyspace with imported data, and sets its revision to `revision`. The leases get their full TTL.
+    ///
+    /// `versions` are the versions that remain after a compaction at `compacted` (-1 for none), in write order.
     ///
     /// # Errors
     ///
@@ -26,9 +27,12 @@ impl Store {
         for (id, ttl) in leases {
             state.leases.grant(id, ttl, self.clock)?;
         }
+
         state.skip_to(revision);
         let keyspace = &mut state.keyspace;
-        (keyspace.compacted, keyspace.swept) = (compacted, compacted.max(0));
+        keyspace.compacted = compacted;
+        keyspace.swept = compacted.max(0);
+
         let mut changes = Vec::new();
         for version in versions.into_iter().map(Arc::new) {
             keyspace.insert(&version);
@@ -36,9 +40,10 @@ impl Store {
                 changes.push(version);
             }
         }
-        for together in changes.chunk_by(|one, next| one.mod_revision == next.mod_revision) {
-            keyspace.record(together[0].mod_revision, together.into());
+        for batch in changes.chunk_by(|left, right| left.mod_revision == right.mod_revision) {
+            keyspace.record(batch[0].mod_revision, batch.into());
         }
+
         for (key, version) in &keyspace.versions.live {
             if version.lease != 0 && state.leases.get(version.lease).is_none() {
                 return Err(Error::LeaseNotFound);
@@ -49,7 +54,7 @@ impl Store {
     }
 
     /// Returns a hash of the current v3 keys, the users and the roles. It leaves out what differs between members of etcd: the
-    /// history, and the hashes of passwords, which each member of 3.4 salts by itself.
+    /// history, and the password hashes, which each etcd 3.4 member salts independently.
     pub(crate) fn hash_loaded(&self) -> u64 {
         let keys = self
             .v3
@@ -58,32 +63,37 @@ impl Store {
             .live
             .values()
             .map(|key| key.hash());
+
         let mut rules = Rules::clone(self.access());
         for user in rules.users.values_mut() {
             user.password.clear();
         }
+
         let grants = self.v3.hash_grants().unwrap_or(0);
         hash::numbers([keys.fold(0, u64::wrapping_add), hash_rules(&rules), grants])
     }
 
-    /// Carries out an operation of etcd's log, unless it fails. `compacted` is the revision at which etcd is compacted, which
-    /// decides whether a read in a transaction fails; the store may have less history.
+    /// Replays an operation from etcd's log. A failing operation has no effect.
+    ///
+    /// `compacted` tracks etcd's compaction revision. The store may keep less history, but a read in a transaction must
+    /// fail only where it failed in etcd.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
-        let own = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
-        // Its result has no receiver.
+        let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
+        // Ignore the result, because no client waits for a replayed operation.
         let _ = self.execute_v3(operation);
         *compacted = self.v3.keyspace.compacted;
-        self.v3.keyspace.compacted = own.max(*compacted);
+        self.v3.keyspace.compacted = store_compacted.max(*compacted);
     }
 
-    /// Frees the compacted versions, and compacts further until the old ones take at most `bytes`. The changes of the last revision
-    /// always stay.
+    /// Frees the compacted versions, and compacts further until old versions take at most `bytes`. The changes of the last
+    /// revision are always kept.
     pub(crate) fn limit_v3_history(&mut self, bytes: u64) {
         let keyspace = &mut self.v3.keyspace;
         loop {
             while keyspace.swept < keyspace.compacted {
                 keyspace.sweep();
             }
+
             match keyspace.changes.get_next(&(keyspace.swept + 1)) {
                 Some((&next, _)) if keyspace.past_bytes() as u64 > bytes => {
                     keyspace.compacted = next

@@ -1,12 +1,12 @@
-//! The v3 keyspace: revisions, leases and watches, beside the tree and as pure as it is.
+//! The v3 keyspace: revisions, leases and watches. It is separate from the key tree, and does no I/O either.
 //!
 //! - `command`, `error`: inputs and outputs. `validate`: the checks that need no state. `authorize`: permissions.
-//! - `keyspace`: the versions of keys, and compaction. `range`: reading them. `lease`: leases. `load`: a keyspace from etcd.
+//! - `keyspace`: the versions of keys, and compaction. `range`: range reads. `lease`: leases. `load`: importing from etcd.
 //! - `apply`, `txn`, `renewals`: applying commands. A changed rule needs a new cluster version.
-//! - `watch`, `watch_index`: streams of watches, and finding those that a change concerns. `blocks`: finding their changes.
+//! - `watch`: watch streams. `watch_index`: finding the watches for a change. `blocks`: finding the changes for a watch.
 //! - `codec`, `image`: the encodings of commands and of the state.
 //!
-//! The items that are `pub` are so for `tests/simulation`. They are not part of the library's interface.
+//! Items are `pub` only for `tests/simulation`. They are not part of the library's interface.
 
 mod apply;
 mod authorize;
@@ -65,13 +65,13 @@ impl State {
         self.keyspace.bytes() + self.leases.bytes()
     }
 
-    /// Continues at a much higher revision, as `Keyspace::skip_to` does. The next leader extends all leases.
+    /// Jumps to a much higher revision after a restore (see `Keyspace::skip_to`), and lets the next leader extend all leases.
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.keyspace.skip_to(revision);
         self.leases.allow_extensions();
     }
 
-    /// Removes the ranges of a role that was removed.
+    /// Removes the v3 permissions of a deleted role.
     pub(super) fn remove_role(&mut self, role: &str) {
         Arc::make_mut(&mut self.grants).0.remove(role);
     }
@@ -89,12 +89,12 @@ impl Store {
         &self.v3.keyspace
     }
 
-    /// Returns the leases.
+    /// Returns the table of all v3 leases.
     pub(crate) fn leases(&self) -> &Leases {
         &self.v3.leases
     }
 
-    /// Returns the v3 ranges of the roles.
+    /// Returns each role's permissions on v3 key ranges.
     pub(crate) fn grants(&self) -> &Arc<Grants> {
         &self.v3.grants
     }

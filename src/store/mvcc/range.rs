@@ -9,7 +9,7 @@ use super::{KeyRange, KeyValue, Revision};
 /// Number of keys above which a range is read on another thread.
 pub(super) const LONG_KEYS: usize = 500;
 
-/// A read of keys. A number that is 0 sets no condition.
+/// A request to read a range of keys. A limit or revision of 0 means that the field is unset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
     pub range: KeyRange,
@@ -18,7 +18,7 @@ pub struct Range {
     pub revision: Revision,
     pub sort_order: SortOrder,
     pub sort_target: SortTarget,
-    /// Whether the state of a member that is behind will do.
+    /// Whether a possibly stale read from the member's local state is acceptable.
     pub serializable: bool,
     pub keys_only: bool,
     pub count_only: bool,
@@ -39,11 +39,11 @@ pub enum SortOrder {
 }
 
 impl SortOrder {
-    /// All orders, in the order of etcd's numbers.
+    /// All sort orders, indexed by their values in etcd's API.
     pub(crate) const ALL: [Self; 3] = [Self::None, Self::Ascend, Self::Descend];
 }
 
-/// The field to sort by. Equal ones stay in the order of their keys.
+/// The field to sort by. Ties stay in key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum SortTarget {
@@ -56,7 +56,7 @@ pub enum SortTarget {
 }
 
 impl SortTarget {
-    /// All targets, in the order of etcd's numbers.
+    /// All sort targets, indexed by their values in etcd's API.
     pub(crate) const ALL: [Self; 5] = [
         Self::Key,
         Self::Version,
@@ -65,18 +65,19 @@ impl SortTarget {
         Self::Value,
     ];
 
-    fn compare(self, one: &KeyValue, other: &KeyValue) -> Ordering {
+    fn compare(self, left: &KeyValue, right: &KeyValue) -> Ordering {
         match self {
-            Self::Key => one.key.cmp(&other.key),
-            Self::Version => one.version.cmp(&other.version),
-            Self::Create => one.create_revision.cmp(&other.create_revision),
-            Self::Mod => one.mod_revision.cmp(&other.mod_revision),
-            Self::Value => one.value.cmp(&other.value),
+            Self::Key => left.key.cmp(&right.key),
+            Self::Version => left.version.cmp(&right.version),
+            Self::Create => left.create_revision.cmp(&right.create_revision),
+            Self::Mod => left.mod_revision.cmp(&right.mod_revision),
+            Self::Value => left.value.cmp(&right.value),
         }
     }
 }
 
-/// A range and the state to read it from. Making it is cheap, so the driver leaves the reading to the caller's thread.
+/// A range request with a snapshot to read it from. It is cheap to create, so the Raft driver can leave the actual read
+/// to the caller's thread.
 #[derive(Clone, Debug)]
 pub struct RangeView {
     pub(super) versions: Versions,
@@ -85,19 +86,19 @@ pub struct RangeView {
     pub(crate) revision: Revision,
 }
 
-/// The keys of a range.
+/// The result of a range read.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RangeResult {
     /// The versions, with their values even if only keys were requested.
     pub kvs: Vec<Arc<KeyValue>>,
-    /// Whether the limit left some out.
+    /// Whether more keys matched than the limit allowed.
     pub more: bool,
     /// The number of keys in the range, regardless of limit and filters.
     pub count: usize,
 }
 
 impl RangeView {
-    /// Returns whether reading it takes long enough to delay other requests.
+    /// Returns whether reading the range takes long enough to delay other requests.
     pub(super) fn is_long(&self) -> bool {
         let Range {
             range, revision, ..
@@ -105,7 +106,7 @@ impl RangeView {
         !range.end.is_empty() && self.versions.has_more_than(range, *revision > 0, LONG_KEYS)
     }
 
-    /// Reads the range.
+    /// Reads the range at the requested revision, and applies the filters, sorting and limit.
     pub fn read(&self) -> RangeResult {
         let request = &self.request;
         if request.revision > 0 {
@@ -120,6 +121,7 @@ impl Range {
     fn select<'a>(&self, found: impl Iterator<Item = &'a Arc<KeyValue>>) -> RangeResult {
         let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0);
         let limit = limit.unwrap_or(usize::MAX);
+
         let has_filter = [
             self.min_mod_revision,
             self.max_mod_revision,
@@ -131,29 +133,33 @@ impl Range {
         let wanted = if self.count_only {
             0
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
-            // With a target and no order, etcd too sorts only the first keys.
+            // Collect left extra key to detect `more`. Given a sort target but no order, etcd also sorts only these keys.
             limit.saturating_add(1)
         } else {
             usize::MAX
         };
-        let (mut kvs, mut count) = (Vec::new(), 0);
+
+        let mut kvs = Vec::new();
+        let mut count = 0;
         for version in found {
             count += 1;
-            if kvs.len() < wanted && self.passes(version) {
+            if kvs.len() < wanted && self.passes_filters(version) {
                 kvs.push(version.clone());
             }
         }
+
         if self.sort_order == SortOrder::Descend {
-            kvs.sort_by(|one, other| self.sort_target.compare(other, one));
+            kvs.sort_by(|left, right| self.sort_target.compare(right, left));
         } else if !is_key_order {
-            kvs.sort_by(|one, other| self.sort_target.compare(one, other));
+            kvs.sort_by(|left, right| self.sort_target.compare(left, right));
         }
+
         let more = kvs.len() > limit;
         kvs.truncate(limit);
         RangeResult { kvs, more, count }
     }
 
-    fn passes(&self, version: &KeyValue) -> bool {
+    fn passes_filters(&self, version: &KeyValue) -> bool {
         let is_within = |revision, min, max| revision >= min && (max == 0 || revision <= max);
         is_within(
             version.mod_revision,

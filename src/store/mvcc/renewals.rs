@@ -1,4 +1,4 @@
-//! The renewal of several leases in one entry, from cluster version 4, and of the lease of an announced key.
+//! Lease renewals: several leases in one log entry (from cluster version 4), or the lease of a given key.
 
 use bytes::Bytes;
 
@@ -35,15 +35,19 @@ impl Renewals {
 }
 
 impl Store {
-    /// Fails unless the cluster version has this command, and the caller may renew all of the leases.
+    /// Fails unless the cluster version supports batched renewals and the caller may renew all of the leases.
     pub(crate) fn authorize_renewals(&self, renewals: &Renewals) -> Result<(), Error> {
         if self.version < ClusterVersion::V4 {
             return Err(Error::NotEnabled);
         }
+
         let rights = self.rights(&renewals.caller)?;
         let mut leases = renewals.leases.iter();
         let is_permitted = leases.all(|id| self.permits_lease(&rights, Permission::Write, *id));
-        is_permitted.then_some(()).ok_or(Error::PermissionDenied)
+        if !is_permitted {
+            return Err(Error::PermissionDenied);
+        }
+        Ok(())
     }
 
     /// Returns the lease of a key, if the key is unchanged, and the caller may read it and renew the lease.
@@ -63,7 +67,7 @@ impl Store {
         is_renewable.then_some(key.lease)
     }
 
-    /// Renews the lease of a key in an entry of `term`. Returns its TTL, or none if it was not renewed.
+    /// Renews the lease that a key is attached to. Returns its TTL, or `None` if it was not renewed. `term` is the entry's term.
     pub(in crate::store) fn renew_lease_of_key(
         &mut self,
         caller: &Principal,
@@ -75,7 +79,7 @@ impl Store {
         self.v3.leases.renew(lease, self.clock).ok()
     }
 
-    /// Applies an entry of `term`, as [`Store::apply_v3_entry`] does.
+    /// Applies a log entry with a batch of renewals. Returns `None` if a command with this `id` was already applied.
     pub(crate) fn apply_renewals(
         &mut self,
         stamp: ClusterTime,
@@ -87,7 +91,7 @@ impl Store {
             self.authorize_renewals(renewals)?;
             self.v3.leases.enter_term(term, self.clock);
             for id in &renewals.leases {
-                // It fails only for a lease that has ended.
+                // Ignore the error of a lease that no longer exists, so that the other leases are still renewed.
                 let _ = self.v3.leases.renew(*id, self.clock);
             }
             Ok(Reply::Done)

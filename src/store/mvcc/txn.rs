@@ -10,7 +10,7 @@ use super::{
 };
 use crate::store::ClusterTime;
 
-/// An operation whose comparisons are decided.
+/// An operation whose comparisons have been evaluated, so that only the chosen transaction branches remain.
 pub(super) enum Plan<'a> {
     Range(&'a Range),
     Put(&'a Put),
@@ -19,7 +19,7 @@ pub(super) enum Plan<'a> {
 }
 
 impl Plan<'_> {
-    /// Returns whether it stores a value.
+    /// Returns whether the plan contains a put, at any depth.
     pub(super) fn has_put(&self) -> bool {
         self.visit(&mut |plan| match plan {
             Self::Put(_) => Err(()),
@@ -37,10 +37,11 @@ impl Plan<'_> {
 }
 
 impl State {
-    /// Decides the comparisons of `op`, and checks that the chosen branches can be carried out.
+    /// Evaluates the comparisons of `op`, and checks that the chosen branches can be executed.
     pub(super) fn plan<'a>(&self, op: &'a Op) -> Result<Plan<'a>, Error> {
         let plan = self.choose(op);
-        // The order of the checks decides between two errors, and is etcd's.
+
+        // Check in etcd's order, so that a request with two faults gets the same error.
         if let Op::Put(put) = op {
             self.check_lease(put.lease)?;
         }
@@ -48,13 +49,15 @@ impl State {
             Plan::Put(put) => self.check_put(put),
             Plan::Range(_) | Plan::Delete(..) | Plan::Txn(..) => Ok(()),
         })?;
-        let is_alone = matches!(op, Op::Range(_));
+
+        let is_outside_txn = matches!(op, Op::Range(_));
         plan.visit(&mut |plan| match plan {
-            Plan::Range(range) if range.revision > 0 || range.revision < 0 && !is_alone => {
+            Plan::Range(range) if range.revision > 0 || range.revision < 0 && !is_outside_txn => {
                 self.keyspace.check_readable(range.revision)
             }
             Plan::Range(_) | Plan::Put(_) | Plan::Delete(..) | Plan::Txn(..) => Ok(()),
         })?;
+
         Ok(plan)
     }
 
@@ -87,9 +90,10 @@ impl State {
                 Relation::NotEqual => order.is_ne(),
             }
         };
+
         let mut found = self.keyspace.versions.current(&compare.range).peekable();
         if found.peek().is_none() {
-            // A missing key has zeros for numbers, and no value.
+            // Compare a missing key as if its numeric fields were 0. It has no value, so a value comparison always fails.
             return !matches!(compare.operand, Operand::Value(_)) && matches(&KeyValue::default());
         }
         found.all(|version| matches(version))
@@ -104,11 +108,13 @@ impl State {
     }
 
     fn check_lease(&self, id: LeaseId) -> Result<(), Error> {
-        let is_known = id == 0 || self.leases.get(id).is_some();
-        is_known.then_some(()).ok_or(Error::LeaseNotFound)
+        if id != 0 && self.leases.get(id).is_none() {
+            return Err(Error::LeaseNotFound);
+        }
+        Ok(())
     }
 
-    /// Carries out a plan that only reads; a write in it is left out.
+    /// Executes the reads of a plan, and skips any writes.
     pub(super) fn read(&self, plan: &Plan<'_>) -> Option<OpResult> {
         match plan {
             Plan::Range(range) => Some(self.view(range, self.keyspace.revision)),
@@ -128,13 +134,14 @@ impl State {
         }))
     }
 
-    /// Calls `write`, and makes its changes one revision.
+    /// Calls `write`, and commits its changes, if any, as one revision.
     pub(super) fn write<T>(&mut self, now: ClusterTime, write: impl FnOnce(&mut Writer) -> T) -> T {
         let mut writer = Writer {
             state: self,
             changes: Vec::new(),
         };
         let result = write(&mut writer);
+
         let changes = writer.changes;
         if !changes.is_empty() {
             self.keyspace.commit(changes.into(), now);
@@ -150,7 +157,7 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Carries out a plan.
+    /// Executes a plan. This cannot fail, because [`State::plan`] has checked it.
     pub(super) fn run(&mut self, plan: &Plan<'_>) -> OpResult {
         match *plan {
             Plan::Range(range) => self.state.view(range, self.revision()),
@@ -164,6 +171,7 @@ impl Writer<'_> {
                 for version in &found {
                     self.delete(version.key.clone());
                 }
+
                 OpResult::Delete {
                     revision: self.revision(),
                     deleted: found.len(),
@@ -185,7 +193,8 @@ impl Writer<'_> {
     fn put(&mut self, put: &Put) -> Option<Arc<KeyValue>> {
         let keyspace = &self.state.keyspace;
         let mod_revision = keyspace.revision + 1;
-        // Copies: a clone would keep the whole entry in memory.
+
+        // Copy the request's key and value, because a `Bytes` clone would keep the whole log entry in memory.
         let mut version = match keyspace.versions.live.get(&*put.key) {
             Some(current) => KeyValue {
                 key: current.key.clone(),
@@ -201,7 +210,8 @@ impl Writer<'_> {
             },
         };
         version.mod_revision = mod_revision;
-        // The version before the transaction, which the plan has found; this one may have deleted it since.
+
+        // Take a kept value or lease from before the transaction, because an earlier operation may have deleted the key.
         let kept = |is_kept: bool| {
             let before = || keyspace.versions.get_at(&put.key, keyspace.revision);
             is_kept.then(before).flatten()
@@ -211,6 +221,7 @@ impl Writer<'_> {
             |kept| kept.value.clone(),
         );
         version.lease = kept(put.ignore_lease).map_or(put.lease, |kept| kept.lease);
+
         self.insert(version)
     }
 
@@ -226,8 +237,10 @@ impl Writer<'_> {
     fn insert(&mut self, version: KeyValue) -> Option<Arc<KeyValue>> {
         let version = Arc::new(version);
         let previous = self.state.keyspace.insert(&version);
-        let from = previous.as_ref().map_or(0, |previous| previous.lease);
-        (self.state.leases).move_key(&version.key, from, version.lease);
+        let previous_lease = previous.as_ref().map_or(0, |previous| previous.lease);
+        self.state
+            .leases
+            .move_key(&version.key, previous_lease, version.lease);
         self.changes.push(version);
         previous
     }

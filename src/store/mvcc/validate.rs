@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use super::{Error, KeyRange, Op, Put, Txn};
 
-/// Maximum number of comparisons and operations at all levels together, since finding duplicates takes quadratic time.
-/// It is higher if one level may have more.
+/// Maximum number of comparisons and operations across all nesting levels, since finding duplicates takes quadratic time.
+/// [`total_ops_max`] raises it if the limit per branch allows more.
 const TOTAL_OPS_MAX: usize = 4096;
 
-/// The counts that a transaction has left, at all levels together.
-struct Total {
+/// The remaining budget of a transaction, shared by all nesting levels.
+struct Budget {
     ops: usize,
-    /// The comparisons of more than one key. Each may pass over all keys while the store is locked.
+    /// Remaining comparisons of key ranges. They are limited because each may scan all keys while the store is locked.
     compared_ranges: usize,
 }
 
@@ -23,14 +23,15 @@ struct Writes<'a> {
 }
 
 impl Op {
-    /// Checks it as etcd does, in the same order. `ops_max` limits the comparisons, and the operations in a branch; a nested
-    /// transaction has what its parent leaves.
+    /// Validates the operation with etcd's checks, in etcd's order. `ops_max` limits both the comparisons and the operations
+    /// per branch. A nested transaction gets the part of the limit that its parent has not used.
     pub(crate) fn validate(&self, ops_max: usize) -> Result<(), Error> {
-        let mut total = Total {
+        let mut budget = Budget {
             ops: total_ops_max(ops_max),
             compared_ranges: ops_max,
         };
-        check(self, ops_max, &mut total)?;
+        check(self, ops_max, &mut budget)?;
+
         if let Self::Txn(txn) = self {
             writes_of(&txn.success)?;
             writes_of(&txn.failure)?;
@@ -39,22 +40,25 @@ impl Op {
     }
 }
 
-/// Returns the limit on the comparisons and operations at all levels together, given that of one branch.
+/// Returns the limit on comparisons and operations across all nesting levels, given the limit per branch.
 pub(crate) fn total_ops_max(ops_max: usize) -> usize {
     TOTAL_OPS_MAX.max(ops_max.saturating_mul(3))
 }
 
-fn check(op: &Op, ops_max: usize, total: &mut Total) -> Result<(), Error> {
+fn check(op: &Op, ops_max: usize, budget: &mut Budget) -> Result<(), Error> {
     match op {
         Op::Range(range) => check_key(&range.range.key),
         Op::Delete(delete) => check_key(&delete.range.key),
         Op::Put(put) => check_put(put),
-        Op::Txn(txn) => check_txn(txn, ops_max, total),
+        Op::Txn(txn) => check_txn(txn, ops_max, budget),
     }
 }
 
 fn check_key(key: &[u8]) -> Result<(), Error> {
-    (!key.is_empty()).then_some(()).ok_or(Error::EmptyKey)
+    if key.is_empty() {
+        return Err(Error::EmptyKey);
+    }
+    Ok(())
 }
 
 fn check_put(put: &Put) -> Result<(), Error> {
@@ -68,22 +72,26 @@ fn check_put(put: &Put) -> Result<(), Error> {
     }
 }
 
-fn check_txn(txn: &Txn, ops_max: usize, total: &mut Total) -> Result<(), Error> {
+fn check_txn(txn: &Txn, ops_max: usize, budget: &mut Budget) -> Result<(), Error> {
     let counts = [txn.compare.len(), txn.success.len(), txn.failure.len()];
     let subtract = |limit: usize, count| limit.checked_sub(count).ok_or(Error::TooManyOps);
-    total.ops = subtract(total.ops, counts.iter().sum())?;
-    let ranges = txn.compare.iter().filter(|one| !one.range.end.is_empty());
-    total.compared_ranges = subtract(total.compared_ranges, ranges.count())?;
+    budget.ops = subtract(budget.ops, counts.iter().sum())?;
+    let ranges = txn
+        .compare
+        .iter()
+        .filter(|compare| !compare.range.end.is_empty());
+    budget.compared_ranges = subtract(budget.compared_ranges, ranges.count())?;
     let left = subtract(ops_max, counts.into_iter().max().unwrap_or(0))?;
+
     for compare in &txn.compare {
         check_key(&compare.range.key)?;
     }
-    txn.ops().try_for_each(|op| check(op, left, total))
+    txn.ops().try_for_each(|op| check(op, left, budget))
 }
 
 /// Collects the writes of a branch, and fails if it could put a key that it also puts or deletes elsewhere.
 ///
-/// Like etcd, it overlooks deletions without an end, and those of a later nested transaction. Clients rely on the first.
+/// As in etcd, this ignores open-ended deletions (clients rely on that), and deletions in a later nested transaction.
 fn writes_of(branch: &[Op]) -> Result<Writes<'_>, Error> {
     let mut writes = Writes::default();
     for op in branch {
@@ -93,10 +101,12 @@ fn writes_of(branch: &[Op]) -> Result<Writes<'_>, Error> {
             writes.deletes.push(&delete.range);
         }
     }
+
     for op in branch {
         if let Op::Txn(txn) = op {
-            let (success, failure) = (writes_of(&txn.success)?, writes_of(&txn.failure)?);
-            // Only one of the two runs.
+            let success = writes_of(&txn.success)?;
+            let failure = writes_of(&txn.failure)?;
+            // Allow both branches to put the same key, because only one of them runs.
             for key in success.puts.union(&failure.puts) {
                 writes.put(key)?;
             }
@@ -104,6 +114,7 @@ fn writes_of(branch: &[Op]) -> Result<Writes<'_>, Error> {
             writes.deletes.extend(failure.deletes);
         }
     }
+
     for op in branch {
         if let Op::Put(put) = op {
             writes.put(&put.key)?;
@@ -114,7 +125,11 @@ fn writes_of(branch: &[Op]) -> Result<Writes<'_>, Error> {
 
 impl<'a> Writes<'a> {
     fn put(&mut self, key: &'a [u8]) -> Result<(), Error> {
-        let is_new = self.puts.insert(key) && !self.deletes.iter().any(|range| range.contains(key));
-        is_new.then_some(()).ok_or(Error::DuplicateKey)
+        let is_duplicate =
+            !self.puts.insert(key) || self.deletes.iter().any(|range| range.contains(key));
+        if is_duplicate {
+            return Err(Error::DuplicateKey);
+        }
+        Ok(())
     }
 }

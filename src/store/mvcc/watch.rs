@@ -1,4 +1,4 @@
-//! A stream of watches. Each is a cursor in the changes of the keyspace, so a slow one falls behind without a queue.
+//! A stream of watches. Each watch is a cursor into the change history, so a slow watch needs no event queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,26 +9,27 @@ use super::keyspace::SortedChanges;
 use super::watch_index::{StreamId, WatchId};
 use super::{KeyRange, KeyValue, Keyspace, Revision, WatchIndex};
 
-/// The changes examined, and the bytes of events found, after which a response ends with its revision.
+/// Number of examined changes after which a response ends at the next revision boundary.
 const SCAN_CHANGES: usize = 1000;
+/// Size of the events after which a response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The number of examined changes that the search of a block counts as, besides those that it finds.
+/// The fixed cost of searching a block, counted towards [`SCAN_CHANGES`] in addition to the changes found.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters of a watch.
 #[derive(Clone, Debug, Default)]
 pub struct WatchSpec {
-    /// The id to give it; 0 for the next free one.
+    /// The requested watch id, or 0 to assign the next free id.
     pub id: WatchId,
     pub range: KeyRange,
-    /// The first revision; 0 for the next one.
+    /// The first revision to report, or 0 to start after the current revision.
     pub start: Revision,
     pub no_put: bool,
     pub no_delete: bool,
     /// Whether events have the previous version.
     pub prev_kv: bool,
-    /// Whether it gets periodic progress while it is idle.
+    /// Whether the watch gets periodic progress notifications while it is idle.
     pub progress_notify: bool,
 }
 
@@ -43,7 +44,7 @@ pub enum WatchError {
     NegativeStart,
 }
 
-/// A put or a deletion.
+/// A put or a deletion, as reported to a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchEvent {
     pub kv: Arc<KeyValue>,
@@ -53,44 +54,44 @@ pub struct WatchEvent {
 /// The next response of a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Whole revisions of one watch, in order, and the revision that the watch has reached.
+    /// Events for one watch, in order and never splitting a revision, and the revision that the watch has reached.
     Events(WatchId, Vec<WatchEvent>, Revision),
-    /// The watch has ended, because its next changes are compacted; with the revision of the compaction.
+    /// The end of a watch whose next changes were compacted, with the revision of the compaction.
     Compacted(WatchId, Revision),
-    /// All watches have had their events up to this revision, and no later one.
+    /// A progress notification: all watches have received their events up to this revision, and none beyond it.
     Progress(Revision),
 }
 
-/// The watches of one stream. Dropping it ends them.
+/// The watches of one client stream. Dropping the stream cancels them.
 pub struct WatchStream {
     index: Arc<WatchIndex>,
     id: StreamId,
     watches: BTreeMap<WatchId, Watch>,
-    /// The watches that have a cursor, in the order in which they are served.
+    /// The watches with unread changes, in the order in which they are served.
     behind: VecDeque<WatchId>,
     next_id: WatchId,
-    /// The revision at which progress was requested. No later event is sent before the progress is.
+    /// The revision of the pending progress request. Later events are held back until the progress notification is sent.
     progress: Option<Revision>,
-    /// The number of watches at the end of `behind` that have reached that revision.
+    /// The number of watches at the end of `behind` that have reached the revision in `progress`.
     waiting: usize,
 }
 
 struct Watch {
     spec: WatchSpec,
-    /// The next revision to examine; `None` while the index has marked no change for it.
+    /// The next revision to examine, or `None` while the watch is up to date.
     cursor: Option<Revision>,
-    /// The revision of the last compaction when it was created.
+    /// The keyspace's compaction revision at the time when the watch was created.
     compacted: Revision,
-    /// Whether it had events since the last call of [`WatchStream::idle_watches`].
+    /// Whether the watch has had events since the last call of [`WatchStream::idle_watches`].
     had_events: bool,
 }
 
-/// The result of one step of a watch.
+/// The result of one bounded scan of the history for a watch.
 #[derive(Default)]
 struct Step {
     events: Vec<WatchEvent>,
     bytes: usize,
-    /// The number of changes that it has examined.
+    /// The number of changes that the scan has examined.
     examined: usize,
 }
 
@@ -113,7 +114,7 @@ impl WatchStream {
     ///
     /// # Errors
     ///
-    /// [`WatchError`]. A start before the last compaction is none: the watch is created, and then ends.
+    /// See [`WatchError`]. A start before the last compaction is not an error: the watch ends with [`Notice::Compacted`].
     pub fn create(
         &mut self,
         latest: &Keyspace,
@@ -132,14 +133,18 @@ impl WatchStream {
         } else if self.watches.contains_key(&spec.id) {
             return Err(WatchError::DuplicateId);
         }
+
         if spec.start == 0 {
             spec.start = latest.revision + 1;
         }
         spec.range = spec.range.detached();
+
         let id = spec.id;
         self.index.lock_at(latest).add((self.id, id), &spec.range);
         let cursor = (spec.start <= latest.revision).then_some(spec.start);
-        self.behind.extend(cursor.map(|_| id));
+        if cursor.is_some() {
+            self.behind.push_back(id);
+        }
         let watch = Watch {
             spec,
             cursor,
@@ -147,18 +152,20 @@ impl WatchStream {
             had_events: false,
         };
         self.watches.insert(id, watch);
+
         if self.progress.is_some() {
-            // Progress at an earlier revision would move the new watch back.
+            // Move the pending progress request to the current revision, because an older one would rewind the new watch.
             self.request_progress(latest);
         }
         Ok(id)
     }
 
-    /// Ends a watch. Returns whether there was one with this id.
+    /// Cancels a watch. Returns whether it existed.
     pub(crate) fn cancel(&mut self, id: WatchId) -> bool {
         let Some(watch) = self.watches.remove(&id) else {
             return false;
         };
+
         self.index.lock().remove((self.id, id), &watch.spec.range);
         if watch.cursor.is_some() {
             self.behind.retain(|other| *other != id);
@@ -169,7 +176,8 @@ impl WatchStream {
 
     /// Asks for a [`Notice::Progress`] at the current revision, after the events up to it.
     pub fn request_progress(&mut self, latest: &Keyspace) {
-        (self.progress, self.waiting) = (Some(latest.revision), 0);
+        self.progress = Some(latest.revision);
+        self.waiting = 0;
     }
 
     /// Returns the watches and their ranges.
@@ -177,8 +185,9 @@ impl WatchStream {
         (self.watches.iter()).map(|(id, watch)| (*id, &watch.spec.range))
     }
 
-    /// Learns which watches are behind `latest`, and returns a clone of it for [`WatchStream::next_notice`], which can then run
-    /// without the lock on the store. A later change for a watch wakes `waker`.
+    /// Queues the watches that have unread changes, and registers `waker` for later changes.
+    ///
+    /// Returns a snapshot of `latest`, so that [`WatchStream::next_notice`] can run without the store's lock.
     pub fn sync(&mut self, latest: &Keyspace, waker: &Waker) -> Keyspace {
         let marks = (self.index.lock_at(latest)).take(self.id, self.has_backlog(), waker);
         for (id, first_unseen) in marks {
@@ -198,28 +207,34 @@ impl WatchStream {
         !self.behind.is_empty() || self.progress.is_some()
     }
 
-    /// Does a bounded step for the next watch that is behind. `synced` is the result of the last [`WatchStream::sync`], after
-    /// which no other method was called.
+    /// Scans a bounded number of changes for the next lagging watch, and returns the response to send, if any.
+    ///
+    /// `synced` must come from the last [`WatchStream::sync`], with no other method called since.
     pub fn next_notice(&mut self, synced: &Keyspace) -> Option<Notice> {
         if self.waiting >= self.behind.len() {
             self.waiting = 0;
             let revision = self.progress.take()?;
-            // A client resumes after the revision of the progress, which must not be before the start of a watch.
+            // Drop the notification if a watch starts in the future: the client would resume it from too early a revision.
             let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
             return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
         }
+
         let id = self.behind.pop_front()?;
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
-        // At the swept revision the changes remain, but not the versions before them.
-        let retained =
-            (cursor <= synced.swept).then(|| self.index.lock().find_retained(self.id, cursor));
-        let retained = retained.flatten();
+
+        // Prefer a retained snapshot even at the swept revision, whose changes remain but have lost their previous versions.
+        let retained = if cursor <= synced.swept {
+            self.index.lock().find_retained(self.id, cursor)
+        } else {
+            None
+        };
         let keyspace = retained.as_deref().unwrap_or(synced);
         if cursor < keyspace.swept.max(watch.compacted) {
             self.cancel(id);
             return Some(Notice::Compacted(id, synced.compacted));
         }
+
         let last = self.progress.unwrap_or(synced.revision);
         let (Step { events, .. }, next) = watch.scan(keyspace, cursor, last);
         if next <= synced.revision {
@@ -227,6 +242,7 @@ impl WatchStream {
             self.behind.push_back(id);
             self.waiting = if next > last { self.waiting + 1 } else { 0 };
         }
+
         watch.had_events |= !events.is_empty();
         (!events.is_empty()).then_some(Notice::Events(id, events, next - 1))
     }
@@ -236,15 +252,17 @@ impl WatchStream {
         let idle = self.watches.iter_mut().filter_map(|(id, watch)| {
             let is_idle = !std::mem::take(&mut watch.had_events) && watch.cursor.is_none();
             let has_begun = watch.spec.start <= synced.revision + 1;
-            (is_idle && has_begun && watch.spec.progress_notify).then_some(*id)
+            // Stay silent while a progress request is pending, so as not to overtake its earlier revision.
+            let should_notify = watch.spec.progress_notify && self.progress.is_none();
+            (is_idle && has_begun && should_notify).then_some(*id)
         });
-        // These would overtake requested progress, which has an earlier revision.
-        idle.filter(|_| self.progress.is_none()).collect()
+        idle.collect()
     }
 }
 
 impl Watch {
-    /// Returns its events in some whole revisions from `first` up to `last`, and the revision to continue at.
+    /// Collects a bounded batch of events from `first..=last`, never splitting a revision. Also returns the
+    /// revision to resume at.
     fn scan(&self, keyspace: &Keyspace, first: Revision, last: Revision) -> (Step, Revision) {
         let mut step = Step::default();
         let seek = |from: Revision| {
@@ -252,11 +270,13 @@ impl Watch {
             let block = block.filter(|block| block.last <= last);
             (keyspace.changes.range(from..), block)
         };
+
         let (mut revisions, mut next_block) = seek(first);
         while let Some((&revision, changes)) = revisions.next() {
             if revision > last || step.examined >= SCAN_CHANGES || step.bytes >= RESPONSE_BYTES {
                 return (step, revision);
             }
+
             let Some(block) = next_block.filter(|block| block.first == revision) else {
                 step.examined += changes.len();
                 for change in changes.iter().filter(|change| self.matches(change)) {
@@ -264,9 +284,10 @@ impl Watch {
                 }
                 continue;
             };
+
             let found = block.search(keyspace, &self.spec);
             step.examined += SEARCH_CHANGES + found.len();
-            for changes in found.chunk_by(|one, next| one.mod_revision == next.mod_revision) {
+            for changes in found.chunk_by(|left, right| left.mod_revision == right.mod_revision) {
                 if step.bytes >= RESPONSE_BYTES {
                     return (step, changes[0].mod_revision);
                 }
@@ -280,10 +301,11 @@ impl Watch {
     }
 
     fn add_event(&self, keyspace: &Keyspace, kv: &Arc<KeyValue>, step: &mut Step) {
-        // The version before a compacted revision cannot be read, whether or not it is freed yet.
+        // Omit a previous version from before the compaction, so that the result does not depend on when memory is freed.
         let has_previous = self.spec.prev_kv && kv.version != 1 && kv.mod_revision > self.compacted;
         let previous = has_previous.then(|| keyspace.versions.get_at(&kv.key, kv.mod_revision - 1));
         let previous = previous.flatten().cloned();
+
         step.bytes += kv.bytes() + previous.as_deref().map_or(0, KeyValue::bytes);
         let kv = kv.clone();
         step.events.push(WatchEvent { kv, previous });
@@ -300,33 +322,35 @@ impl Watch {
 }
 
 impl Block<SortedChanges> {
-    /// Returns the changes that are events of a watch, in the order in which they were made. It is a block of `keyspace`.
+    /// Returns the block's changes that match `spec`, in their original order. The block must belong to `keyspace`.
     fn search(&self, keyspace: &Keyspace, spec: &WatchSpec) -> Vec<&Arc<KeyValue>> {
         let sorted = self.sorted.get_or_init(|| {
             let revisions = keyspace.changes.range(self.first..=self.last);
             let changes = revisions.flat_map(|(_, changes)| changes.iter().cloned());
             let mut sorted: Vec<_> = changes.enumerate().collect();
-            sorted.sort_by(|(_, one), (_, other)| to_order(one).cmp(&to_order(other)));
+            sorted.sort_by(|(_, left), (_, right)| sort_key(left).cmp(&sort_key(right)));
             sorted.shrink_to_fit();
             sorted
         });
+
         let mut found = Vec::new();
         for (is_deletion, is_filtered) in [(false, spec.no_put), (true, spec.no_delete)] {
             if is_filtered {
                 continue;
             }
             let first = (is_deletion, &*spec.range.key);
-            let start = sorted.partition_point(|(_, change)| to_order(change) < first);
+            let start = sorted.partition_point(|(_, change)| sort_key(change) < first);
             found.extend(sorted[start..].iter().take_while(|(_, change)| {
                 change.is_tombstone() == is_deletion && spec.range.contains(&change.key)
             }));
         }
+
         found.sort_by_key(|(position, _)| *position);
         found.into_iter().map(|(_, change)| change).collect()
     }
 }
 
-fn to_order(change: &KeyValue) -> (bool, &[u8]) {
+fn sort_key(change: &KeyValue) -> (bool, &[u8]) {
     (change.is_tombstone(), &change.key)
 }
 

@@ -1,4 +1,4 @@
-//! Finding the watches that a change concerns, so that idle ones cost nothing.
+//! An index from changed keys to the affected watches, so that idle watches cost nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -14,10 +14,10 @@ use crate::store::Store;
 /// The time for which streams can still read the changes that a compaction frees.
 const RETAINED_FOR: Duration = Duration::from_secs(5);
 
-/// The time after which a stream whose client has not taken a response counts as stalled, and gets no such grace.
+/// The time after which a stream whose client has not read a response is stalled. Compacted changes are not retained for it.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The ranges that a batch of changes may test, for each watch and each change, before it sorts its changes instead.
+/// The budget of range tests per watch and per change. A batch that exceeds it switches to a binary search of its changes.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -30,7 +30,7 @@ pub struct WatchIndex(Mutex<Index>);
 
 #[derive(Default)]
 pub(super) struct Index {
-    /// The revision up to which changes have marked their watches.
+    /// The last revision whose changes have been matched against the watches.
     revision: Revision,
     /// The watches, by the prefix that all keys of their range share, and by range.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, Group>>,
@@ -39,7 +39,7 @@ pub(super) struct Index {
     streams: BTreeMap<StreamId, Marks>,
     next_stream: StreamId,
     watches: usize,
-    /// The hash of the access rules when the streams were last woken for them.
+    /// The last seen hash of the access rules. All streams are woken when it changes.
     rules: u64,
     /// The time of the last tick.
     now: Duration,
@@ -53,29 +53,31 @@ pub(super) type StreamId = u64;
 #[derive(Default)]
 struct Group {
     watches: BTreeSet<(StreamId, WatchId)>,
-    /// The revision that the index had advanced to when it marked them last.
+    /// The index's revision when these watches were last marked, which prevents marking them twice in one batch.
     marked_up_to: Revision,
 }
 
-/// The marked watches of a stream, and its task.
+/// The per-stream state of the index: the watches with unseen changes, and the waker of the stream's task.
 #[derive(Default)]
 struct Marks {
     first_unseen: BTreeMap<WatchId, Revision>,
     waker: Option<Waker>,
-    /// The start of the stream's current step; `None` while it waits for a change.
+    /// The time at which the stream last picked up work, or `None` while it waits for a change.
     busy_since: Option<Duration>,
-    /// The retained keyspaces that it may read.
+    /// The pre-compaction keyspaces that this stream may still read.
     retained: Vec<Weak<Keyspace>>,
 }
 
 impl Marks {
     fn wake(&mut self) {
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 }
 
 impl WatchIndex {
-    /// Marks the watches that the new changes concern, and wakes their streams. New access rules wake all streams.
+    /// Marks the watches that new changes affect, and wakes their streams. Wakes all streams if the access rules changed.
     pub(crate) fn advance(&self, store: &Store) {
         let mut index = self.lock_at(store.keyspace());
         if std::mem::replace(&mut index.rules, store.access_hash()) != store.access_hash() {
@@ -83,31 +85,37 @@ impl WatchIndex {
         }
     }
 
-    /// Retains the changes that the next sweep of `latest` frees, for the streams that are not stalled. A member that catches
-    /// up applies changes and their compaction at once, before any stream can read them.
+    /// Keeps a snapshot of `latest` before its compacted changes are freed, for the streams that are not stalled.
+    ///
+    /// A member that catches up applies changes and their compaction at once, so its streams would otherwise miss them.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
         if latest.is_swept_to(latest.compacted) {
             return;
         }
+
         let index = &mut *self.lock_at(latest);
         let is_retained = |(last, _): &(Arc<Keyspace>, _)| last.revision >= latest.compacted;
         if index.watches == 0 || index.retained.last().is_some_and(is_retained) {
             return;
         }
+
         let keyspace = Arc::new(latest.clone());
         for marks in index.streams.values_mut() {
             marks.retained.retain(|kept| kept.strong_count() > 0);
-            if (marks.busy_since).is_none_or(|since| index.now < since + STALLED_AFTER) {
+            let is_responsive = marks
+                .busy_since
+                .is_none_or(|since| index.now < since + STALLED_AFTER);
+            if is_responsive {
                 marks.retained.push(Arc::downgrade(&keyspace));
             }
         }
         index.retained.push((keyspace, index.now));
     }
 
-    /// Sets the time, and returns the keyspaces that are no longer retained. Dropping them can take long.
+    /// Advances the clock, and returns the expired keyspace snapshots for the caller to drop, since that can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // By the previous tick, so that a pause of the process does not use up the time.
+        // Expire by the previous tick's time, so that a pause of the process does not use up the grace period.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
@@ -119,7 +127,7 @@ impl WatchIndex {
         (index.streams.len(), index.watches)
     }
 
-    /// Locks the index and advances it. `keyspace` must be the latest one of this member.
+    /// Locks the index, and marks the watches that new changes affect. `keyspace` must be the member's latest.
     pub(super) fn lock_at(&self, keyspace: &Keyspace) -> MutexGuard<'_, Index> {
         let mut index = self.lock();
         let first = std::mem::replace(&mut index.revision, keyspace.revision) + 1;
@@ -135,7 +143,7 @@ impl WatchIndex {
 }
 
 impl Index {
-    /// Marks the watches of the changes from the revision `first` on. Returns the number of ranges that it has tested.
+    /// Marks the watches affected by changes at revision `first` or later. Returns the number of ranges tested.
     fn mark_from(&mut self, first: Revision, keyspace: &Keyspace) -> usize {
         let mut mark = |group: &mut Group, revision| {
             if std::mem::replace(&mut group.marked_up_to, keyspace.revision) == keyspace.revision {
@@ -148,15 +156,18 @@ impl Index {
                 }
             }
         };
+
         if first < keyspace.swept {
-            // A snapshot skipped changes, and any watch may have missed one.
-            let all = self.by_prefix.values_mut().flat_map(BTreeMap::values_mut);
-            all.for_each(|group| mark(group, first));
+            // Mark every watch, because a snapshot skipped changes that could affect any of them.
+            let groups = self.by_prefix.values_mut().flat_map(BTreeMap::values_mut);
+            groups.for_each(|group| mark(group, first));
             return 0;
         }
+
         let revisions = keyspace.changes.range(first..);
         let mut changes = revisions.flat_map(|(_, changes)| changes.iter());
-        let (mut tested, mut allowed) = (0, TESTS_MAX * self.watches);
+        let mut tested = 0;
+        let mut allowed = TESTS_MAX * self.watches;
         while tested <= allowed
             && let Some(change) = changes.next()
         {
@@ -171,10 +182,12 @@ impl Index {
                 }
             }
         }
-        // Many ranges overlap. A mark may be earlier than the first event of its watch.
+
+        // If overlapping ranges used up the budget, sort the remaining changes and search them once per range.
+        // This may mark a watch before its first event, which is harmless because the watch filters changes itself.
         let mut rest: Vec<_> = changes.collect();
         if let Some(revision) = rest.first().map(|change| change.mod_revision) {
-            rest.sort_by(|one, other| one.key.cmp(&other.key));
+            rest.sort_by(|left, right| left.key.cmp(&right.key));
             for (range, group) in self.by_prefix.values_mut().flatten() {
                 tested += 1;
                 let nearest = rest.get(rest.partition_point(|change| change.key < range.key));
@@ -196,7 +209,7 @@ impl Index {
         self.streams.remove(&stream);
     }
 
-    /// Takes the marks of a stream. The next one wakes `waker`.
+    /// Removes and returns the first unseen revision of each marked watch of a stream. Registers `waker` for the next mark.
     pub(super) fn take(
         &mut self,
         stream: StreamId,
@@ -207,11 +220,12 @@ impl Index {
         if !(marks.waker.as_ref()).is_some_and(|known| known.will_wake(waker)) {
             marks.waker = Some(waker.clone());
         }
+
         marks.busy_since = (has_backlog || !marks.first_unseen.is_empty()).then_some(self.now);
         std::mem::take(&mut marks.first_unseen)
     }
 
-    /// Returns a retained keyspace with the changes of `revision` that a stream may read.
+    /// Returns a pre-compaction keyspace that was retained for `stream` and still has the changes of `revision`.
     pub(super) fn find_retained(
         &self,
         stream: StreamId,
@@ -229,6 +243,7 @@ impl Index {
         if groups.is_empty() {
             *self.lengths.entry(length).or_default() += 1;
         }
+
         groups.entry(range.clone()).or_default().watches.insert(id);
         self.watches += 1;
     }
@@ -237,6 +252,7 @@ impl Index {
         if let Some(marks) = self.streams.get_mut(&id.0) {
             marks.first_unseen.remove(&id.1);
         }
+
         let prefix = shared_prefix(range);
         let Some(groups) = self.by_prefix.get_mut(&prefix) else {
             return;
@@ -247,11 +263,13 @@ impl Index {
                 groups.remove(range);
             }
         }
+
         if groups.is_empty() {
             self.by_prefix.remove(&prefix);
             let count = self.lengths.remove(&prefix.len()).unwrap_or(1) - 1;
-            self.lengths
-                .extend((count > 0).then_some((prefix.len(), count)));
+            if count > 0 {
+                self.lengths.insert(prefix.len(), count);
+            }
         }
     }
 }

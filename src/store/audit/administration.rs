@@ -1,4 +1,4 @@
-//! The records of administration. They have no secrets: no hash of a password, and of a token only its id.
+//! Audit records of administrative actions. They contain no secrets: password hashes are omitted, and tokens appear by id.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ pub(super) use crate::store::command::AdminAction;
 use crate::store::mvcc::Operation;
 use crate::store::{Command, CommandId, LogEntry, Store, WallTime};
 
-/// The length at which a subject is cut, in characters.
+/// Maximum length of a record's subject, in characters. A longer subject is truncated.
 const SUBJECT_MAX: usize = 4096;
 
 impl AdminAction {
@@ -25,7 +25,7 @@ impl AdminAction {
         }
     }
 
-    /// Marks it as one that needs less than root.
+    /// Marks the action as routine, which means that it does not require root.
     pub(super) fn into_routine(self) -> Self {
         Self {
             is_routine: true,
@@ -35,7 +35,7 @@ impl AdminAction {
 }
 
 impl Store {
-    /// Describes an entry that is about to be applied, if it is administration. See [`Store::record_grant`] for v3.
+    /// Returns the administrative action that a log entry is about to perform, if any. See [`Store::record_grant`] for v3.
     pub(in crate::store) fn describe_entry(&self, entry: &LogEntry) -> Option<AdminAction> {
         match entry {
             _ if entry.id().is_some_and(|id| self.has_applied(id)) => None,
@@ -57,7 +57,7 @@ impl Store {
         }
     }
 
-    /// Describes a request that the coordinator has accepted, if it is administration. The leader puts this into the entry.
+    /// Returns the administrative action of an accepted coordinator request, if any. The leader adds it to the log entry.
     pub(crate) fn describe_fleet_request(&self, request: &FleetRequest) -> Option<AdminAction> {
         match request {
             FleetRequest::Change(change) => self.describe_record_change(change),
@@ -83,13 +83,17 @@ impl Store {
         }
     }
 
-    /// Records an action, and returns its ID.
+    /// Records an administrative action. Returns the record's ID, or `None` below cluster version 5, which has no audit log.
     pub(in crate::store) fn record_action(
         &mut self,
         done: AdminAction,
         author: Option<&Author>,
         id: Option<CommandId>,
     ) -> Option<u64> {
+        if self.version < ClusterVersion::V5 {
+            return None;
+        }
+
         let record = AuditRecord {
             class: if done.is_routine {
                 RecordClass::Routine
@@ -102,10 +106,10 @@ impl Store {
             message: done.message,
             ..AuditRecord::default()
         };
-        (self.version >= ClusterVersion::V5).then(|| self.append_record(record))
+        Some(self.append_record(record))
     }
 
-    /// Records a v3 operation that has succeeded, if it has changed a role.
+    /// Records a successful v3 operation if it changed a role's permissions. Ignores all other operations.
     pub(in crate::store) fn record_grant(
         &mut self,
         operation: &Operation,
@@ -120,13 +124,15 @@ impl Store {
         else {
             return;
         };
+
         let verb = match permission {
             Some(Permission::Read) => "grant read",
             Some(Permission::Write) => "grant write",
             Some(Permission::ReadWrite) => "grant readwrite",
             None => "revoke",
         };
-        let [key, end] = [&range.key, &range.end].map(|bound| bound.escape_ascii());
+        let key = range.key.escape_ascii();
+        let end = range.end.escape_ascii();
         let subject = if range.end.is_empty() {
             format!("{role}: {verb} v3:{key}")
         } else if *range == KeyRange::prefix(&range.key) {
@@ -134,16 +140,19 @@ impl Store {
         } else {
             format!("{role}: {verb} v3:[{key}, {end})")
         };
+
         self.record_action(AdminAction::new("role change", &subject), Some(author), id);
     }
 
-    /// Records that a member has made a new cluster of this data, under an ID that the old cluster has not reached.
+    /// Records that a member has started a new cluster from this data. The record's ID skips past those of the old cluster.
     pub(crate) fn record_recovery(&mut self, action: &'static str, member: &str, now: WallTime) {
         if self.version < ClusterVersion::V5 {
             return;
         }
+
         let last = self.audit.last_id;
         self.audit.last_id = self.skip_by_clock(last, now);
+
         let author = Author {
             by: format!("member {member}"),
             ..Author::of_member(now.as_nanos() / 1_000_000_000)
@@ -214,7 +223,8 @@ impl Store {
             HostChange::Enrol {
                 name, enrolment, ..
             } => {
-                let (role, key) = (&enrolment.identity.role, enrolment.identity.key.to_hex());
+                let role = &enrolment.identity.role;
+                let key = enrolment.identity.key.to_hex();
                 let subject = format!("{name}: role {role}; key {key:.16}");
                 match enrolment.token {
                     Some(id) => AdminAction::new("host enrol", &format!("{subject}; token {id}"))
@@ -239,6 +249,7 @@ impl Store {
     fn describe_record_change(&self, change: &rollout::Change) -> Option<AdminAction> {
         use rollout::Change;
         let find_drain = |host: &str, cause| self.records.find_drain(host, cause);
+
         Some(match change {
             Change::Resume { group, .. } => {
                 AdminAction::new("rollout resume", &name_rollout(group))
@@ -259,7 +270,7 @@ impl Store {
                 describe_drain(&request.host, Cause::Reboot, Some(request.reason.as_ref()?))
             }
             Change::ReleaseHost { host, .. } => AdminAction::new("rollout release", host),
-            // An enrolled host has the record of its revocation or removal.
+            // Skip enrolled hosts, because their revocation or removal is recorded separately.
             Change::Forget(host) if self.hosts.get(host).is_none() => {
                 AdminAction::new("host forget", host)
             }
@@ -301,6 +312,7 @@ fn describe_access_change(change: &access::Change) -> (&'static str, String) {
             list(&format!("{verb} write"), &paths.write),
         ]
     };
+
     let (action, name, details) = match change {
         Change::Enable => return ("auth enable", String::new()),
         Change::Disable => return ("auth disable", String::new()),

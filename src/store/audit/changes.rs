@@ -1,4 +1,4 @@
-//! The history as the coordinator reads it, and the undo that the coordinator orders.
+//! The rollout coordinator's view of the history, and the automatic undo of a failed change.
 
 use std::sync::Arc;
 
@@ -92,7 +92,7 @@ impl Store {
         true
     }
 
-    /// Lists the changes of keys with a higher ID than `after`, the newest first.
+    /// Lists the records of key changes with an ID above `after`, newest first.
     pub(super) fn list_key_records(&self, after: u64) -> impl Iterator<Item = AuditRecord> {
         self.key_queue()
             .take_while(move |(id, _)| *id > after)
@@ -106,13 +106,13 @@ impl Store {
             .rev()
     }
 
-    /// Returns the record of the undo, and the caller whose rights it uses.
+    /// Plans the undo of change `id`. Returns its record, and the principal whose permissions it runs with.
     fn plan_automatic_undo(&self, id: u64) -> Result<(AuditRecord, Principal), ChangeRefusal> {
         let undone = self.audit.find(id).ok_or(ChangeRefusal::Outdated)?;
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
             id,
-            // Allow it to empty a prefix, because the hosts without the change still run with that prefix empty.
+            // Allow the undo to empty a prefix, because hosts that lack the change still run with that prefix empty.
             force: true,
             message: String::from("automatic undo after a failure"),
         };
@@ -129,7 +129,7 @@ impl Store {
         Ok((record, author))
     }
 
-    /// Returns whether a wanted v2 key at or below `root` was written after an index, and does not expire.
+    /// Returns whether a permanent v2 key at or below `root` satisfies `is_wanted` and was written after the index `after`.
     fn has_written_node(&self, root: &Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
         let mut pending = Vec::from_iter(self.tree.get(root).map(|node| (root, node)));
 
@@ -146,7 +146,7 @@ impl Store {
         false
     }
 
-    /// Returns whether the events after an index show that a wanted v2 key without a TTL was removed.
+    /// Returns whether the events after the index `after` show the removal of a permanent v2 key that satisfies `is_wanted`.
     fn has_removed_node(&self, root: Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
         let is_wanted_removal = |event: &Event| {
             let Some(before) = event
@@ -156,6 +156,7 @@ impl Store {
             else {
                 return false;
             };
+
             if before.directory {
                 event
                     .removed

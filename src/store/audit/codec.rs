@@ -1,4 +1,4 @@
-//! The encodings of authors, of the command of the audit log, and of its records.
+//! The binary encodings of authors, history commands and audit records.
 
 use std::collections::BTreeSet;
 
@@ -16,17 +16,17 @@ use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, p
 use crate::store::encoding::kind;
 use crate::store::mvcc::codec::{caller, put_caller};
 
-/// The first bytes of its records in an image, after those of the v3 state.
+/// The type tags of the audit log's records in an image. They continue the numbering of the v3 state's tags.
 pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
 
-/// The numbers of the forms of an apply. Each extends the one before, and the last two exist from cluster version 6 on.
+/// The type tags of the three encodings of an apply. Each extends the previous one; the last two need cluster version 6.
 const APPLY: u8 = 1;
 const APPLY_WITH_OPTIONS: u8 = 5;
 const APPLY_WITH_HOOKS: u8 = 6;
 
-/// Puts an author before the body of a command, unless that has one.
+/// Prepends an author to the body of a command, unless the body already has one.
 pub(crate) fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(16 + author.by.len() + author.claim.len() + body.len());
     if body.first() != Some(&kind::AUTHORED) {
@@ -37,7 +37,7 @@ pub(crate) fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
     out.into()
 }
 
-/// Returns the author and the rest of a body that [`encode_authored`] has made; none for any other.
+/// Splits the output of [`encode_authored`] into the author and the command's body. Returns `None` for any other input.
 pub(crate) fn split_authored(body: &[u8]) -> Option<(Author, &[u8])> {
     let mut reader = Reader::new(body.strip_prefix(&[kind::AUTHORED])?);
     let author = read_author(&mut reader).ok()?;
@@ -45,12 +45,13 @@ pub(crate) fn split_authored(body: &[u8]) -> Option<(Author, &[u8])> {
     (rest.first() != Some(&kind::AUTHORED)).then_some((author, rest))
 }
 
-/// Encodes the body of a command.
+/// Encodes a history command as the body of a log entry.
 pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     let mut body = vec![kind::HISTORY];
     let out = &mut body;
     put_token(out, command.token);
     put_caller(out, &command.caller);
+
     match &command.order {
         HistoryOrder::Apply(request) => {
             let wanted = &request.wanted;
@@ -61,6 +62,7 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
             } else {
                 APPLY
             };
+
             out.extend([order, wanted.api as u8]);
             put_texts(out, &wanted.prefixes);
             put_length(out, wanted.keys.len());
@@ -68,6 +70,7 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
                 put_bytes(out, key.as_bytes());
                 put_bytes(out, value);
             }
+
             put_bytes(out, wanted.file.as_bytes());
             if order == APPLY_WITH_HOOKS {
                 put_texts(out, &wanted.hook_prefixes);
@@ -89,13 +92,15 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     body.into()
 }
 
-/// Decodes the body of a command, which has to end with the reader's bytes.
+/// Decodes the body of a history command. Trailing bytes are an error.
 pub(in crate::store) fn decode_history_command(
     mut body: Reader<'_>,
 ) -> Result<HistoryCommand, Malformed> {
     let reader = &mut body;
     reader.byte()?;
-    let (token, caller) = (read_token(reader)?, caller(reader)?);
+    let token = read_token(reader)?;
+    let caller = caller(reader)?;
+
     let order = match reader.byte()? {
         order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS) => {
             HistoryOrder::Apply(ApplyRequest {
@@ -127,6 +132,7 @@ pub(in crate::store) fn decode_history_command(
         4 => HistoryOrder::Untrack(read_tracked(reader)?),
         _ => return Err(Malformed("an unknown order of the history")),
     };
+
     body.end()?;
     Ok(HistoryCommand {
         token,
@@ -154,6 +160,7 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
     put_number(out, record.undoes.unwrap_or(0));
     put_texts(out, &record.prefixes);
     out.push(record.is_truncated.into());
+
     put_length(out, record.keys.len());
     for diff in &record.keys {
         put_bytes(out, &diff.key);
@@ -178,11 +185,12 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
     encoded.into_boxed_slice().into()
 }
 
-/// Decodes a record, whose keys and values share these bytes.
+/// Decodes a record. Its keys and values are slices of `encoded`, not copies.
 pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
     let mut whole = Reader::sharing(encoded);
     let reader = &mut whole;
     reader.byte()?;
+
     let class = RecordClass::ALL.get(usize::from(reader.byte()?)).copied();
     let mut record = AuditRecord {
         class: class.ok_or(Malformed("an unknown class of a change"))?,

@@ -1,12 +1,12 @@
-//! The command that applies prefixes, undoes a change, or changes the tracking.
+//! The log command that applies a keys file, undoes a change, or tracks or untracks a prefix.
 
 use crate::access::Principal;
 use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};
 
-/// An order in the log. It is planned and authorized again when it is applied.
+/// An apply, undo or tracking request in the Raft log. It is planned and authorized again when the entry is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryCommand {
-    /// A number that only repetitions of the request share.
+    /// The idempotency token, which only retries of the same request share.
     pub(crate) token: [u64; 2],
     pub(crate) caller: Principal,
     pub(crate) order: HistoryOrder,
@@ -16,7 +16,7 @@ pub(crate) struct HistoryCommand {
 pub(crate) enum HistoryOrder {
     Apply(ApplyRequest),
     Undo(UndoRequest),
-    /// Tracks a prefix, which has no final slash.
+    /// Starts recording the changes below a prefix, given without a trailing slash.
     Track(TrackedPrefix),
     Untrack(TrackedPrefix),
 }

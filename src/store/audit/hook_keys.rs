@@ -1,4 +1,4 @@
-//! The keys from which hosts take hooks, each with the verdict on its author.
+//! Reading the keys that define hooks, and reporting for each key whether an authenticated caller wrote it.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::fleet::history::{APPLY_BYTES_MAX, ChangeRefusal};
 use crate::fleet::hook_keys::{Distrust, HookKey, HookKeys, HookPrefixes};
 use crate::store::Store;
 
-/// The number of keys and directories below all prefixes of one host.
+/// Maximum number of keys and directories below all hook prefixes of one host.
 const LISTED_MAX: usize = 4096;
 
 impl Store {
-    /// Reads the keys below some prefixes, for a caller that must be allowed to read all of them.
+    /// Reads the keys below the hook prefixes in `query`. Fails unless the caller may read every prefix.
     pub(crate) fn read_hook_keys(
         &self,
         caller: &Principal,

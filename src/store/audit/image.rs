@@ -1,4 +1,4 @@
-//! The audit log in an image, and its hash.
+//! The encoding of the audit log in a snapshot image, and the log's hash.
 
 use bytes::Bytes;
 
@@ -20,7 +20,7 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Keep the hash of cluster version 5 while there is no proof.
+            // Leave the proofs out while there are none, so that the hash equals that of cluster version 5.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -28,7 +28,7 @@ impl AuditLog {
         })
     }
 
-    /// Returns its records for an image.
+    /// Encodes the audit log as the records of a snapshot image.
     pub(in crate::store) fn to_image(&self) -> Vec<Bytes> {
         let head = self.is_used().then(|| encode_head(self));
         let records = self.list_after(0).into_iter();
@@ -39,22 +39,22 @@ impl AuditLog {
             .collect()
     }
 
-    /// Returns whether a record of an image, after the events, is one of [`AuditLog::to_image`].
+    /// Returns whether an image record belongs to the audit log. Valid only for the records after the image's v2 events.
     pub(in crate::store) fn has_image_record(record: &[u8]) -> bool {
         matches!(record, [HEAD | RECORD | PROOF, ..])
     }
 
-    /// Checks such a record, and adds it if `keeps`.
+    /// Validates one record written by [`AuditLog::to_image`]. Changes and proofs are stored only if `should_store`.
     pub(in crate::store) fn read_image_record(
         &mut self,
         bytes: &[u8],
-        keeps: bool,
+        should_store: bool,
     ) -> Result<(), Malformed> {
         if let [HEAD, fields @ ..] = bytes {
             return self.read_head(Reader::new(fields));
         }
         if let [PROOF, fields @ ..] = bytes {
-            return self.read_proof(Reader::new(fields), keeps);
+            return self.read_proof(Reader::new(fields), should_store);
         }
 
         let encoded = Bytes::copy_from_slice(bytes);
@@ -62,7 +62,8 @@ impl AuditLog {
         if !(1..=self.last_id).contains(&id) || !self.list_after(id - 1).is_empty() {
             return Err(Malformed("the recorded changes are out of order"));
         }
-        if keeps {
+
+        if should_store {
             self.push(class, id, encoded);
         }
         Ok(())
@@ -77,7 +78,7 @@ impl AuditLog {
         })
     }
 
-    fn read_proof(&mut self, mut fields: Reader<'_>, keeps: bool) -> Result<(), Malformed> {
+    fn read_proof(&mut self, mut fields: Reader<'_>, should_store: bool) -> Result<(), Malformed> {
         if !self.is_used() {
             return Err(Malformed("a proof comes before the recorded changes"));
         }
@@ -85,7 +86,7 @@ impl AuditLog {
         let api = read_api(&mut fields)?;
         let key = fields.value()?;
         let version = fields.number()?;
-        if keeps {
+        if should_store {
             self.proofs[api as usize].set(&key, Some(version));
         }
         fields.end()
@@ -98,17 +99,20 @@ impl AuditLog {
             return Err(Malformed("the head of the recorded changes is invalid"));
         }
         self.last_id = last_id;
+
         for api in [Api::V2, Api::V3] {
             let known = self.prefixes_mut(api);
             for _ in 0..reader.length()? {
                 known.tracked.insert(reader.text()?);
             }
             for _ in 0..reader.length()? {
-                let (prefix, file) = (read_text(reader)?, read_text(reader)?);
+                let prefix = read_text(reader)?;
+                let file = read_text(reader)?;
                 let index = reader.number()?;
                 known.owners.insert(prefix, PrefixOwner { file, index });
             }
         }
+
         for _ in 0..reader.length()? {
             let token = read_token(reader)?;
             let result = AppliedChange {
@@ -132,11 +136,12 @@ impl AuditLog {
     }
 }
 
-/// Encodes everything except the records.
+/// Encodes the last ID, the known prefixes and the results of recent commands.
 fn encode_head(log: &AuditLog) -> Bytes {
     let mut encoded = vec![HEAD];
     let out = &mut encoded;
     put_number(out, log.last_id);
+
     for known in &log.head.prefixes {
         put_length(out, known.tracked.iter().len());
         for prefix in known.tracked.iter() {
@@ -149,6 +154,7 @@ fn encode_head(log: &AuditLog) -> Bytes {
             put_number(out, owner.index);
         }
     }
+
     put_length(out, log.head.results.len());
     for (token, result) in &log.head.results {
         put_token(out, *token);
@@ -159,13 +165,13 @@ fn encode_head(log: &AuditLog) -> Bytes {
         }
     }
 
-    // Write this part only if it has content, which it never has below cluster version 6.
-    if log
+    // Write the secret prefixes only if there are any, so that the format stays the same below cluster version 6.
+    let has_secrets = log
         .head
         .prefixes
         .iter()
-        .any(|known| !known.secret.is_empty())
-    {
+        .any(|known| !known.secret.is_empty());
+    if has_secrets {
         for known in &log.head.prefixes {
             put_length(out, known.secret.iter().len());
             for prefix in known.secret.iter() {

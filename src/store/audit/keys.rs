@@ -1,4 +1,4 @@
-//! One view of the keys, and of a caller's rights, in both keyspaces.
+//! A common interface to the keys and permissions of the v2 and v3 keyspaces.
 
 use bytes::Bytes;
 
@@ -10,12 +10,12 @@ use crate::store::mvcc::KeyValue;
 use crate::store::tree::node::Node;
 use crate::store::{Path, Store};
 
-/// A version of a key.
+/// A key's value and metadata, from either keyspace.
 #[derive(Clone)]
 pub(super) struct StoredKey {
     pub(super) value: ByteString,
     pub(super) modified: u64,
-    /// Whether it has a TTL or a lease.
+    /// Whether the key has a TTL or a lease.
     pub(super) is_temporary: bool,
 }
 
@@ -36,7 +36,7 @@ impl StoredKey {
         }
     }
 
-    /// Converts a v2 node; none for a directory.
+    /// Converts a v2 node. Returns `None` for a directory.
     pub(super) fn from_node(node: &Node) -> Option<Self> {
         Some(Self {
             value: ByteString(Bytes::from_owner(node.value.clone()?)),
@@ -54,7 +54,7 @@ impl StoredKey {
     }
 }
 
-/// Returns the change between two versions of a key; none if they are equal, or neither is permanent.
+/// Returns the diff between two versions of a key, or `None` if they are equal or neither is permanent.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,
@@ -67,6 +67,7 @@ pub(super) fn compare(
     if old == new {
         return None;
     }
+
     Some(KeyDiff {
         key,
         was_temporary: before.as_ref().is_some_and(|version| version.is_temporary),
@@ -86,7 +87,7 @@ fn to_range(prefix: &str) -> KeyRange {
 }
 
 impl KeyRights<'_> {
-    /// Returns whether the caller may use a key.
+    /// Returns whether the caller has `permission` on a key.
     pub(super) fn permits_key(&self, permission: Permission, key: &[u8]) -> bool {
         match (self, permission) {
             (Self::Nothing, _) => false,
@@ -103,7 +104,7 @@ impl KeyRights<'_> {
         }
     }
 
-    /// Returns whether the caller may use all keys below a prefix.
+    /// Returns whether the caller has `permission` on all keys below a prefix.
     pub(super) fn permits_prefix(&self, permission: Permission, prefix: &str) -> bool {
         match (self, permission) {
             (_, Permission::ReadWrite) => {
@@ -111,7 +112,7 @@ impl KeyRights<'_> {
                     && self.permits_prefix(Permission::Write, prefix)
             }
             (Self::V3(rights), _) => rights.permits(permission, &to_range(prefix)),
-            // No key has a NUL, so only a pattern for the whole prefix matches this one.
+            // Probe with a name that no real key has (NUL), so that only a pattern for the whole prefix can match.
             (Self::Nothing | Self::V2(..), _) => {
                 self.permits_key(permission, format!("{prefix}/\0").as_bytes())
             }
@@ -132,7 +133,7 @@ impl Store {
         self.hosts.admits(caller) && self.access.allows(caller, Need::ChangeCluster, "")
     }
 
-    /// Returns the index or the revision of a keyspace.
+    /// Returns the current v2 index or v3 revision, depending on `api`.
     pub(super) fn position_in(&self, api: Api) -> u64 {
         match api {
             Api::V2 => self.index,
@@ -150,8 +151,8 @@ impl Store {
         }
     }
 
-    /// Returns the keys below a prefix that are neither hidden nor temporary. It counts each key and directory that it sees
-    /// against `budget`, and returns none once that is spent.
+    /// Returns the keys below a prefix that are neither hidden nor temporary. Each key or directory visited decrements
+    /// `budget`. Returns `None` if the budget runs out.
     pub(super) fn list_owned(
         &self,
         api: Api,
@@ -161,7 +162,7 @@ impl Store {
         self.list_visible(api, prefix, false, budget)
     }
 
-    /// Returns the keys below a prefix that are not hidden, with a budget as in [`Store::list_owned`].
+    /// Returns the non-hidden keys below a prefix, or `None` if that takes visiting more than `budget` keys and directories.
     pub(super) fn list_visible(
         &self,
         api: Api,
@@ -180,6 +181,7 @@ impl Store {
             }
             return Some(found);
         }
+
         let mut directories = Vec::from_iter(to_path(prefix.as_bytes()));
         while let Some(directory) = directories.pop() {
             for (path, node) in self.tree.children(&directory) {

@@ -16,16 +16,16 @@ use crate::fleet::history::{AppliedChange, KeyDiff};
 use crate::store::encoding::hash;
 use crate::store::{CommandId, Store};
 
-/// The number of records of each class.
+/// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// The number of tracked prefixes of a keyspace, and of prefixes whose file is known.
+/// Maximum number of tracked prefixes per keyspace. It also limits the prefixes whose owning file is remembered.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
-/// The number of recent commands whose repetition is recognized.
+/// Number of recent commands whose results are kept to detect retries.
 const RESULTS_MAX: usize = 4096;
 
-/// The records of one class by ID. They are kept encoded, so that their bound is also that of their memory.
+/// The records of one class, ordered by ID. They stay encoded, so that the size limit also bounds their memory use.
 #[derive(Clone, Default)]
 pub(super) struct RecordQueue {
     pub(super) records: Vector<(u64, Bytes)>,
@@ -33,14 +33,14 @@ pub(super) struct RecordQueue {
     pub(super) hash: u64,
 }
 
-/// The file that applied a prefix last, and the index or revision after that.
+/// The file that last applied a prefix, and the index or revision right after the apply.
 #[derive(Clone)]
 pub(super) struct PrefixOwner {
     pub(super) file: String,
     pub(super) index: u64,
 }
 
-/// The prefixes of one keyspace.
+/// The tracked and the secret prefixes of one keyspace, and the file that owns each applied prefix.
 #[derive(Clone, Default)]
 pub(super) struct KnownPrefixes {
     pub(super) tracked: PrefixSet,
@@ -52,9 +52,9 @@ pub(super) struct KnownPrefixes {
 /// The state that only a [`HistoryCommand`](super::HistoryCommand) changes.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
-    /// By [`Api`].
+    /// The prefixes of each keyspace, indexed by [`Api`].
     pub(super) prefixes: [KnownPrefixes; 2],
-    /// The tokens and results of the latest commands, the oldest first.
+    /// The idempotency tokens and results of recent commands, oldest first.
     pub(super) results: Vector<([u64; 2], AppliedChange)>,
 }
 
@@ -63,9 +63,9 @@ pub(super) struct AuditHead {
 pub(in crate::store) struct AuditLog {
     pub(super) last_id: u64,
     pub(super) head: Arc<AuditHead>,
-    /// By [`RecordClass`].
+    /// The record queues, indexed by [`RecordClass`].
     pub(super) queues: Arc<[RecordQueue; 3]>,
-    /// By [`Api`].
+    /// The authorship proofs of each keyspace, indexed by [`Api`].
     pub(super) proofs: [Proofs; 2],
 }
 
@@ -85,17 +85,18 @@ impl AuditLog {
         &mut Arc::make_mut(&mut self.head).prefixes[api as usize]
     }
 
-    /// Returns whether it has anything. Until then it is no part of images and hashes.
+    /// Returns whether a record was ever added. An unused log is left out of images and hashes.
     pub(super) fn is_used(&self) -> bool {
         self.last_id > 0
     }
 
-    /// Appends an encoded record, and drops the oldest ones beyond the bounds.
+    /// Appends an encoded record, and evicts the oldest records while its class exceeds the count or size limit.
     pub(super) fn push(&mut self, class: RecordClass, id: u64, encoded: Bytes) {
         let queue = &mut Arc::make_mut(&mut self.queues)[class as usize];
         queue.bytes += encoded.len();
         queue.hash = queue.hash.wrapping_add(hash::bytes(&encoded));
         queue.records.push_back((id, encoded));
+
         while (queue.records.len() > RECORDS_MAX || queue.bytes > class.bytes_max())
             && let Some((_, oldest)) = queue.records.pop_front()
         {
@@ -121,12 +122,13 @@ impl AuditLog {
         })
     }
 
-    /// Ends the tracking at and below a prefix, and drops the values of its keys from all records.
+    /// Stops tracking at and below a prefix, and erases the values of its keys from all records.
     pub(super) fn untrack(&mut self, api: Api, prefix: &str) {
         let known = self.prefixes_mut(api);
         known.tracked.remove_within(prefix);
         known.secret.remove_within(prefix);
         known.remove_owners(prefix);
+
         let class = RecordClass::Keys;
         let queue = std::mem::take(&mut Arc::make_mut(&mut self.queues)[class as usize]);
         for (id, mut encoded) in queue.records {
@@ -136,7 +138,8 @@ impl AuditLog {
                 && record.keys.iter().any(is_affected)
             {
                 for diff in record.keys.iter_mut().filter(|diff| is_affected(diff)) {
-                    (diff.before, diff.after) = (None, None);
+                    diff.before = None;
+                    diff.after = None;
                 }
                 encoded = codec::encode_record(&record);
             }
@@ -154,27 +157,28 @@ impl AuditLog {
 }
 
 impl KnownPrefixes {
-    /// Returns the file that applied a key last, unless the key was written since.
+    /// Returns the file that last applied a key, unless the key's `modified` index is later than that apply.
     pub(super) fn find_file(&self, key: &str, modified: u64) -> Option<&str> {
         let owner = list_ancestors(key).find_map(|prefix| self.owners.get(prefix))?;
         (modified <= owner.index).then_some(owner.file.as_str())
     }
 
-    /// Makes a file the owner of all keys below these prefixes, and forgets the oldest owners beyond the bound.
+    /// Makes a file the owner of all keys below `prefixes`. Forgets the oldest owners beyond [`PREFIXES_MAX`].
     pub(super) fn set_owner(&mut self, prefixes: &[String], owner: &PrefixOwner) {
         for prefix in prefixes {
             self.remove_owners(prefix);
             self.owners.insert(prefix.clone(), owner.clone());
         }
+
         if self.owners.len() > PREFIXES_MAX {
-            let mut all: Vec<_> = std::mem::take(&mut self.owners).into_iter().collect();
-            all.sort_by_key(|(_, owner)| owner.index);
-            self.owners = all.into_iter().rev().take(PREFIXES_MAX).collect();
+            let mut owners: Vec<_> = std::mem::take(&mut self.owners).into_iter().collect();
+            owners.sort_by_key(|(_, owner)| owner.index);
+            self.owners = owners.into_iter().rev().take(PREFIXES_MAX).collect();
         }
     }
 
     fn remove_owners(&mut self, prefix: &str) {
-        // The character after the slash is 0.
+        // End the range at `0`, which follows `/` in ASCII, to select exactly the nested prefixes.
         let within = (self.owners).range(format!("{prefix}/")..format!("{prefix}0"));
         let within: Vec<String> = within.map(|(inner, _)| inner.clone()).collect();
         for inner in within.iter().map(String::as_str).chain([prefix]) {
@@ -194,16 +198,17 @@ impl Store {
         self.audit.queues.iter().map(|queue| queue.bytes).sum()
     }
 
-    /// Appends a record with the next ID and the present index or revision. Returns that ID.
+    /// Assigns the next ID and the current index or revision to a record, and appends it. Returns the ID.
     pub(super) fn append_record(&mut self, mut record: AuditRecord) -> u64 {
         if !self.audit.is_used() {
             self.audit.last_id = self.count_ids_before_recovery();
         }
         self.audit.last_id += 1;
+
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Keep the bytes that members of 0.3.0 write.
+            // Omit the field below cluster version 6, so that the encoding matches that of members running 0.3.0.
             record.since = None;
         }
 
@@ -212,7 +217,7 @@ impl Store {
         record.id
     }
 
-    /// Returns the author of an entry for its record. Without a caller, that is the member that proposed it.
+    /// Returns the author to record for a log entry. An entry without a caller is attributed to the member that proposed it.
     pub(super) fn resolve_author(&self, author: Option<&Author>, id: Option<CommandId>) -> Author {
         let now = || Author::of_member(self.read_wall_clock() / 1_000_000_000);
         let mut author = author.map_or_else(now, Author::clone);

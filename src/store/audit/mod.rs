@@ -1,12 +1,12 @@
-//! The audit log, which users know as the history, and atomic changes of prefixes: for both keyspaces, from cluster version 5
-//! on. A changed rule or bound needs a new cluster version.
+//! The audit log (shown to users as the history) and atomic changes of prefixes. Both exist for the v2 and v3 keyspaces from
+//! cluster version 5 on. Changing a rule or a limit here needs a new cluster version.
 //!
-//! - `record`, `log`: the bounded records. `prefixes`: the tracked prefixes. `keys`: one view of both keyspaces.
-//! - `writes`, `administration`: the records of other commands.
-//! - `command`: an apply or an undo. `plan`: the difference that it makes. `order`: carrying it out.
-//! - `preview`: that difference as users see it. `changes`: the records as the coordinator reads them, and its undo.
-//! - `proofs`: the values that have an authenticated author. `hook_keys`: the listing that tells hosts of that.
-//! - `query`: the records as a reader may see them. `codec`, `image`: the encodings.
+//! - `record`, `log`: the records and their limits. `prefixes`: sets of prefixes. `keys`: a common view of both keyspaces.
+//! - `writes`, `administration`: recording ordinary writes and administrative actions.
+//! - `command`: apply and undo commands. `plan`: computing and checking their diff. `order`: executing them.
+//! - `preview`: the diff as users see it. `changes`: the rollout coordinator's view of the records, and automatic undo.
+//! - `proofs`: tracking which values have an authenticated author. `hook_keys`: reporting this to hosts for their hooks.
+//! - `query`: reading the records that a caller may see. `codec`, `image`: the encodings.
 
 mod administration;
 mod changes;

@@ -1,4 +1,4 @@
-//! Carrying out a [`HistoryCommand`].
+//! Executing a [`HistoryCommand`].
 
 use std::sync::Arc;
 
@@ -21,13 +21,15 @@ use crate::store::mvcc::{self, Op, Operation};
 use crate::store::{Alarm, Command, CommandId, Content, Event, Path, Store};
 
 impl Store {
-    /// Fails unless the cluster version has the audit log.
+    /// Fails unless the cluster version supports the audit log.
     pub(crate) fn check_audit_log(&self) -> Result<(), ChangeRefusal> {
-        let is_supported = self.version >= ClusterVersion::V5;
-        is_supported.then_some(()).ok_or(ChangeRefusal::Unsupported)
+        if self.version < ClusterVersion::V5 {
+            return Err(ChangeRefusal::Unsupported);
+        }
+        Ok(())
     }
 
-    /// Returns the result of the command with this token, if it has succeeded lately.
+    /// Returns the result of the command with this idempotency token, if it succeeded recently.
     pub(crate) fn find_order_result(&self, token: [u64; 2]) -> Option<AppliedChange> {
         let mut results = self.audit.head.results.iter().rev();
         (results.find(|(known, _)| *known == token)).map(|(_, result)| result.clone())
@@ -38,7 +40,7 @@ impl Store {
         self.plan_order(command).map(drop)
     }
 
-    /// Returns the keyspace that an order is about.
+    /// Returns the keyspace that a command affects, or `None` for the undo of an unknown change or of a change without keys.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOrder) -> Option<Api> {
         match order {
             HistoryOrder::Apply(request) => Some(request.wanted.api),
@@ -50,7 +52,7 @@ impl Store {
         }
     }
 
-    /// Carries out a command once, or changes nothing. [`Store::find_order_result`] tells which.
+    /// Executes a command, unless it is a retry or is refused. [`Store::find_order_result`] then has the result of a success.
     pub(in crate::store) fn apply_order(
         &mut self,
         command: &HistoryCommand,
@@ -64,6 +66,7 @@ impl Store {
         let Ok(mut record) = self.plan_order(command) else {
             return;
         };
+
         let api = record.api;
         let describe = |verb, prefix: &str| AdminAction::new(verb, &api.label(to_shown(prefix)));
         self.write_keys(&mut record, &command.caller, events);
@@ -72,7 +75,8 @@ impl Store {
         result.index = self.position_in(api);
         match &command.order {
             HistoryOrder::Apply(request) => {
-                let (file, index) = (record.file.clone(), result.index);
+                let file = record.file.clone();
+                let index = result.index;
                 let known = self.audit.prefixes_mut(api);
                 known.set_owner(&record.prefixes, &PrefixOwner { file, index });
                 if request.secret {
@@ -100,6 +104,7 @@ impl Store {
                 result.id = self.record_action(describe("untrack", prefix), author, id);
             }
         }
+
         if !record.keys.is_empty() {
             record.author = self.resolve_author(author, id);
             result.id = Some(self.append_record(record));
@@ -107,7 +112,7 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Writes the keys of a planned change, and notes the index and the proofs from before that in its record.
+    /// Writes the keys of a planned change. First saves the current index and the keys' authorship proofs in `record`.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,
@@ -124,9 +129,10 @@ impl Store {
         self.prove_order(record, caller);
     }
 
-    /// Returns the record of the keys that a command changes.
+    /// Authorizes and checks a command, and returns the audit record with the key changes that it would make.
     fn plan_order(&self, command: &HistoryCommand) -> Result<AuditRecord, ChangeRefusal> {
         self.check_audit_log()?;
+
         let caller = &command.caller;
         let record = match &command.order {
             HistoryOrder::Apply(request) => self.plan_apply(caller, request)?,
@@ -148,6 +154,7 @@ impl Store {
                 }
             }
         };
+
         if record.message.len() > MESSAGE_BYTES_MAX || record.file.len() > FILE_BYTES_MAX {
             return Err(ChangeRefusal::Invalid(format!(
                 "a message has at most {MESSAGE_BYTES_MAX} bytes, and the name of a file {FILE_BYTES_MAX}"
@@ -178,6 +185,7 @@ impl Store {
             return Err(ChangeRefusal::Outdated);
         }
         self.check_tracked_count(wanted.api, &wanted.prefixes)?;
+
         Ok(AuditRecord {
             action: "apply".to_owned(),
             message: request.message.clone(),
@@ -191,7 +199,7 @@ impl Store {
     }
 
     fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
-        // Without a budget, the listing succeeds only if there is nothing below.
+        // Refuse a plain key with nothing below it. A listing with a budget of 0 succeeds only if the prefix is empty.
         if self.find_stored(api, prefix.as_bytes()).is_some()
             && self.list_owned(api, prefix, &mut 0).is_some()
         {
@@ -223,6 +231,7 @@ impl Store {
         for prefix in added {
             tracked.insert(prefix);
         }
+
         if tracked.iter().len() > PREFIXES_MAX {
             return Err(ChangeRefusal::Invalid(format!(
                 "at most {PREFIXES_MAX} prefixes can be tracked: let root track a common parent, or untrack some, with etcdctl history"
@@ -231,14 +240,16 @@ impl Store {
         Ok(())
     }
 
-    /// Fails if an alarm stops a change. As for other writes, the quota lets v2 keys change while they do not grow.
+    /// Fails if an alarm blocks the change. As for other writes, the quota alarm allows v2 changes that do not grow the data.
     pub(super) fn check_space_for(&self, record: &AuditRecord) -> Result<(), ChangeRefusal> {
-        let (mut before, mut after) = (0, 0);
+        let mut before = 0;
+        let mut after = 0;
         for diff in &record.keys {
             let size = |value: &ByteString| diff.key.len() + value.len();
             before += diff.before.as_ref().map_or(0, size);
             after += diff.after.as_ref().map_or(0, size);
         }
+
         let fits = record.api == Api::V2 && after <= before;
         match self.write_stop_ignoring(|alarm| fits && alarm == Alarm::Quota) {
             Some(alarm) if after > 0 => Err(ChangeRefusal::NoSpace(self.explain_alarm(alarm))),
@@ -257,7 +268,9 @@ impl Store {
             directory: true,
             recursive: true,
         };
-        let (mut removed, mut written) = (Vec::new(), Vec::new());
+
+        let mut removed = Vec::new();
+        let mut written = Vec::new();
         for diff in &record.keys {
             let path = to_path(&diff.key);
             match &diff.after {
@@ -265,7 +278,8 @@ impl Store {
                 None => removed.extend(path),
             }
         }
-        // A removed key may be in the place of a new directory.
+
+        // Remove before writing, because a new directory may take the path of a removed key.
         for path in &removed {
             execute(self, remove(path));
         }
@@ -273,9 +287,11 @@ impl Store {
             if self.is_directory(&path) {
                 execute(self, remove(&path));
             }
-            let (content, ttl) = (Content::Value(value.0.clone()), None);
+            let content = Content::Value(value.0.clone());
+            let ttl = None;
             execute(self, Command::Set { path, content, ttl });
         }
+
         let prefixes = self.find_prefixes(record);
         for mut path in removed {
             while let Some(parent) = path.parent().filter(|parent| {
@@ -303,6 +319,7 @@ impl Store {
                 prev_kv: false,
             }),
         };
+
         let result = self.execute_v3(&Operation::Kv(Op::Txn(mvcc::Txn {
             success: keys.iter().map(to_op).collect(),
             ..mvcc::Txn::default()

@@ -1,4 +1,4 @@
-//! The difference that an apply or an undo makes. All checks are here, so that carrying it out cannot fail halfway.
+//! Computing the diff of an apply or an undo. All checks happen here, so that executing it cannot fail halfway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +17,19 @@ use crate::store::encoding::hash;
 use crate::store::tree::reserved;
 use crate::store::{Path, Store};
 
-/// The number of keys and directories that one change compares, or restores. The member sends no heartbeat meanwhile.
+/// Maximum number of keys and directories that one change compares or restores, since that work delays Raft heartbeats.
 const COMPARED_MAX: usize = 50_000;
 
-/// The number of prefixes of hooks in one change. Each key is compared with all of them.
+/// Maximum number of hook prefixes in one change, since each key is compared with all of them.
 const HOOK_PREFIXES_MAX: usize = 1024;
 
 const PREFIX_BYTES_MAX: usize = 1024;
 
-/// The number of keys that the refusal of an undo names.
+/// Maximum number of conflicting keys listed in the error of a refused undo.
 const NAMED_MAX: usize = 20;
 
 impl Store {
-    /// Compares prefixes with the keys that they are to have, for a caller that needs `permission` on all of them.
+    /// Returns the diff between the stored keys and `wanted`. Fails unless the caller has `permission` on all of its prefixes.
     pub(crate) fn compare_prefixes(
         &self,
         caller: &Principal,
@@ -40,9 +40,13 @@ impl Store {
         if api == Api::V3 && !self.has_v3() {
             return Err(ChangeRefusal::Unsupported);
         }
+
         let prefixes = collect_prefixes(wanted)?;
         let rights = self.rights_in(api, caller);
-        if let Some(prefix) = (prefixes.iter()).find(|it| !rights.permits_prefix(permission, it)) {
+        if let Some(prefix) = prefixes
+            .iter()
+            .find(|prefix| !rights.permits_prefix(permission, prefix))
+        {
             return Err(ChangeRefusal::Denied(prefix.to_owned()));
         }
         let named = collect_keys(wanted, &prefixes)?;
@@ -65,7 +69,8 @@ impl Store {
         }
 
         let known = &self.audit.head.prefixes[api as usize];
-        let (mut keys, mut state) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut state = 0;
         for (key, (before, after)) in versions {
             let modified = before.as_ref().map(|stored| stored.modified);
             if let Some(modified) = modified {
@@ -82,6 +87,7 @@ impl Store {
                 keys.push(diff);
             }
         }
+
         if keys.iter().map(weigh).sum::<usize>() > RECORD_BYTES_MAX {
             return Err(ChangeRefusal::Invalid(format!(
                 "the old and new values exceed the {RECORD_BYTES_MAX} bytes that the history keeps of a change: remove large keys first"
@@ -96,6 +102,7 @@ impl Store {
                 }
             }
         }
+
         Ok(PlannedChange {
             keys,
             state: format!("{state:016x}"),
@@ -104,7 +111,7 @@ impl Store {
         })
     }
 
-    /// Returns the write that gives a hook's present value a proof, if that is missing and the caller can give one.
+    /// Plans rewriting a hook key with its current value, if the key lacks an authorship proof and the caller can provide one.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -128,24 +135,27 @@ impl Store {
         })
     }
 
-    /// Returns the record of the change that restores the values from before another.
+    /// Plans the undo of a change. Returns the audit record with the writes that restore the previous values.
     pub(super) fn plan_undo(
         &self,
         caller: &Principal,
         request: &UndoRequest,
     ) -> Result<AuditRecord, ChangeRefusal> {
-        let (id, undone) = (request.id, self.find_undoable(caller, request.id)?);
+        let id = request.id;
+        let undone = self.find_undoable(caller, id)?;
         let api = undone.api;
-        let (mut keys, mut changed) = (Vec::new(), Vec::new());
+
+        let mut keys = Vec::new();
+        let mut changed = Vec::new();
         for diff in undone.keys {
             let current = self.find_stored(api, &diff.key);
             if current.as_ref().map(|stored| &stored.value) == diff.after.as_ref() {
                 let restored = diff.before.as_ref().map(StoredKey::from_value);
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
-                    // The key to remove has got a TTL or a lease since.
+                    // Report a conflict, because the key to remove has since been given a TTL or a lease.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // Write it once more, so that it gets its earlier proof or none.
+                    // Rewrite the unchanged value, so that its authorship proof reverts to the earlier state.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }
@@ -153,6 +163,7 @@ impl Store {
                 changed.push(diff.key);
             }
         }
+
         if !changed.is_empty() {
             let named = changed.iter().take(NAMED_MAX);
             return Err(ChangeRefusal::ChangedSince {
@@ -166,6 +177,7 @@ impl Store {
             let written = written.filter_map(|diff| std::str::from_utf8(&diff.key).ok());
             self.check_tree(&written.collect(), &keys)?;
         }
+
         let record = AuditRecord {
             action: "undo".to_owned(),
             message: request.message.clone(),
@@ -175,9 +187,9 @@ impl Store {
             keys,
             ..AuditRecord::default()
         };
-        match self.find_emptied(&record).filter(|_| !request.force) {
-            Some(prefix) => Err(ChangeRefusal::WouldEmpty(prefix)),
-            None => Ok(record),
+        match self.find_emptied(&record) {
+            Some(prefix) if !request.force => Err(ChangeRefusal::WouldEmpty(prefix)),
+            Some(_) | None => Ok(record),
         }
     }
 
@@ -186,6 +198,7 @@ impl Store {
         let cannot = |why: &str| ChangeRefusal::Invalid(format!("cannot undo change {id}: {why}"));
         let rights = self.rights_in(record.api, caller);
         let keys = || record.keys.iter().map(|diff| &diff.key);
+
         if record.class != RecordClass::Keys && self.is_administrator(caller) {
             Err(cannot(
                 "it is administration, and only changes of keys can be undone",
@@ -211,11 +224,12 @@ impl Store {
         }
     }
 
-    /// Returns the prefixes of a change: those of its file, or else the tracked ones.
+    /// Returns the prefixes that a record names, or all tracked prefixes if it names none.
     pub(super) fn find_prefixes(&self, record: &AuditRecord) -> PrefixSet {
         if record.prefixes.is_empty() {
             return self.audit.tracked(record.api).clone();
         }
+
         let mut prefixes = PrefixSet::default();
         for prefix in &record.prefixes {
             prefixes.insert(prefix);
@@ -225,7 +239,9 @@ impl Store {
 
     /// Returns a prefix that a change leaves without keys.
     fn find_emptied(&self, record: &AuditRecord) -> Option<String> {
-        let (prefixes, removed) = (self.find_prefixes(record), list_removed(&record.keys));
+        let prefixes = self.find_prefixes(record);
+        let removed = list_removed(&record.keys);
+
         let mut shrunk: BTreeSet<_> = removed
             .iter()
             .filter_map(|key| prefixes.find(key))
@@ -234,6 +250,7 @@ impl Store {
         for prefix in written.filter_map(|diff| prefixes.find(&diff.key)) {
             shrunk.remove(prefix);
         }
+
         let mut budget = COMPARED_MAX;
         let emptied = shrunk.into_iter().find(|prefix| {
             let owned = self.list_owned(record.api, prefix, &mut budget);
@@ -242,7 +259,7 @@ impl Store {
         emptied.map(|prefix| to_shown(prefix).to_owned())
     }
 
-    /// Fails unless the v2 tree can hold these keys after the removals of a change. Returns their directories.
+    /// Fails unless the v2 tree can hold `keys` after the removals in `change`. Returns the keys' ancestor directories.
     fn check_tree<'a>(
         &self,
         keys: &BTreeSet<&'a str>,
@@ -250,7 +267,9 @@ impl Store {
     ) -> Result<BTreeSet<&'a str>, ChangeRefusal> {
         let removed = list_removed(change);
         let stays = |key: &[u8]| !removed.contains(key) && self.find_stored(Api::V2, key).is_some();
-        let (mut directories, mut bytes) = (BTreeSet::new(), 0);
+
+        let mut directories = BTreeSet::new();
+        let mut bytes = 0;
         for &key in keys {
             let path = parse_exactly(key)?;
             if self.is_directory(&path) {
@@ -261,7 +280,10 @@ impl Store {
                     return Err(refuse(key, reason));
                 }
             }
-            for directory in list_ancestors(key).take_while(|it| directories.insert(*it)) {
+
+            for directory in
+                list_ancestors(key).take_while(|ancestor| directories.insert(*ancestor))
+            {
                 bytes += directory.len();
                 if keys.contains(directory) || stays(directory.as_bytes()) {
                     let reason = format!(
@@ -270,6 +292,7 @@ impl Store {
                     return Err(refuse(key, &reason));
                 }
             }
+
             if directories.len() > COMPARED_MAX - APPLY_KEYS_MAX || bytes > RECORD_BYTES_MAX {
                 return Err(refuse(
                     key,
@@ -307,6 +330,7 @@ pub(super) fn check_prefix(api: Api, prefix: &str) -> Result<(), ChangeRefusal> 
         let reason = format!("a prefix has at most {PREFIX_BYTES_MAX} bytes, and no final slash");
         return Err(refuse(prefix, &reason));
     }
+
     if api == Api::V2 {
         parse_exactly(to_shown(prefix))?;
         if is_at_or_below(prefix.as_bytes(), reserved::ETCD) {
@@ -325,6 +349,7 @@ fn collect_prefixes(wanted: &WantedKeys) -> Result<PrefixSet, ChangeRefusal> {
         let why = format!("a change needs 1 to {PREFIXES_MAX} prefixes");
         return Err(ChangeRefusal::Invalid(why));
     }
+
     let mut prefixes = PrefixSet::default();
     for prefix in &wanted.prefixes {
         if to_shown(prefix) == "/" {
@@ -348,6 +373,7 @@ fn collect_keys<'a>(
             "a change has at most {APPLY_KEYS_MAX} keys and {APPLY_BYTES_MAX} bytes: split it by prefix"
         )));
     }
+
     let mut keys = BTreeSet::new();
     for (key, _) in &wanted.keys {
         if prefixes.find(key.as_bytes()).is_none() {

@@ -1,9 +1,9 @@
-//! Sets of prefixes. The prefix `/s` has the keys that begin with `/s/`, and the empty one those that begin with `/`.
+//! Sets of key prefixes. The prefix `/s` covers the keys that begin with `/s/`. The empty prefix covers all keys below `/`.
 
-/// Prefixes of which none is within another, so that a lookup is one binary search.
+/// A set of non-overlapping prefixes, in which a lookup is one binary search.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PrefixSet {
-    /// Each prefix with a final slash, sorted.
+    /// The prefixes in sorted order, each with a trailing slash.
     starts: Vec<String>,
 }
 
@@ -12,13 +12,13 @@ pub(super) fn is_at_or_below(key: &[u8], prefix: &str) -> bool {
     (key.strip_prefix(prefix.as_bytes())).is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
 }
 
-/// Returns the prefixes that have `key`, the longest first, without the empty one.
+/// Returns the ancestors of `key`, longest first and without the root: `/a/b` and `/a` for `/a/b/c`.
 pub(super) fn list_ancestors(key: &str) -> impl Iterator<Item = &str> {
     let ancestors = key.rmatch_indices('/').map(|(end, _)| &key[..end]);
     ancestors.filter(|ancestor| !ancestor.is_empty())
 }
 
-/// Returns a prefix as users write it.
+/// Returns a prefix for display: the empty prefix is shown as `/`.
 pub(super) fn to_shown(prefix: &str) -> &str {
     if prefix.is_empty() { "/" } else { prefix }
 }
@@ -33,27 +33,28 @@ impl PrefixSet {
         self.starts.iter().map(|start| &start[..start.len() - 1])
     }
 
-    /// Returns the prefix that has `key`.
+    /// Returns the prefix in the set that covers `key`.
     pub(super) fn find(&self, key: &[u8]) -> Option<&str> {
         let start = self.starts[..self.count_up_to(key)].last()?;
         (key.starts_with(start.as_bytes())).then(|| &start[..start.len() - 1])
     }
 
-    /// Returns the prefix that has all keys of `prefix`.
+    /// Returns the prefix in the set that equals or encloses `prefix`.
     pub(super) fn find_around(&self, prefix: &str) -> Option<&str> {
         self.find(format!("{prefix}/").as_bytes())
     }
 
-    /// Returns the lowest key of the first prefix that begins after `key`.
+    /// Returns the first prefix that sorts after `key`, with its trailing slash.
     pub(super) fn find_start_after(&self, key: &[u8]) -> Option<&[u8]> {
         self.starts.get(self.count_up_to(key)).map(String::as_bytes)
     }
 
-    /// Adds a prefix, which replaces those within it. Returns false if the set has its keys already.
+    /// Adds a prefix, replacing the prefixes nested in it. Returns false if the set already covers it.
     pub(super) fn insert(&mut self, prefix: &str) -> bool {
         if self.find_around(prefix).is_some() {
             return false;
         }
+
         self.remove_within(prefix);
         let start = format!("{prefix}/");
         let position = self.count_up_to(start.as_bytes());
@@ -61,7 +62,7 @@ impl PrefixSet {
         true
     }
 
-    /// Removes a prefix and those within it. Returns whether there was one.
+    /// Removes a prefix and the prefixes nested in it. Returns whether anything was removed.
     pub(super) fn remove_within(&mut self, prefix: &str) -> bool {
         let outer = format!("{prefix}/");
         let first = self.starts.partition_point(|start| *start < outer);

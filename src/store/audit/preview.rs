@@ -1,4 +1,4 @@
-//! The difference that `diff` and `apply` show, with what the history knows about the files that own its keys.
+//! The preview that `diff` and `apply` show: the changed keys, and the files that last applied them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,11 @@ use crate::api::Api;
 use crate::fleet::history::{ByteString, ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
 use crate::store::Store;
 
-/// The number of keys and directories that are read to find out whether a prefix still has keys.
+/// Maximum number of keys and directories to read when checking whether a prefix still has keys.
 const SEARCHED_MAX: usize = 1000;
 
 impl Store {
-    /// Compares prefixes with the keys that they are to have, for a caller that must be allowed to read them.
+    /// Returns the diff between the stored keys and `wanted`. Fails unless the caller may read all of its prefixes.
     pub(crate) fn preview_change(
         &self,
         caller: &Principal,
@@ -39,7 +39,7 @@ impl Store {
         Ok(planned)
     }
 
-    /// Lists the prefixes that a file has applied before and no longer has, if it has left keys there.
+    /// Lists the prefixes that were removed from a file since it was applied, but still contain keys from that file.
     fn list_dropped_prefixes(&self, caller: &Principal, wanted: &WantedKeys) -> Vec<String> {
         let mut dropped = Vec::new();
 
@@ -56,8 +56,8 @@ impl Store {
             };
 
             for (prefix, owner) in &known.owners {
-                let is_own = !wanted.file.is_empty() && owner.file == wanted.file;
-                if !is_own
+                let is_same_file = !wanted.file.is_empty() && owner.file == wanted.file;
+                if !is_same_file
                     || is_kept(prefix.as_bytes())
                     || !rights.permits_prefix(Permission::Read, prefix)
                 {
@@ -65,12 +65,12 @@ impl Store {
                 }
 
                 let mut budget = SEARCHED_MAX;
-                let is_left = |key: &ByteString| {
+                let is_left_behind = |key: &ByteString| {
                     !is_kept(key)
                         && known.find_file(&key.to_text(), 0) == Some(wanted.file.as_str())
                 };
                 let keys = self.list_owned(api, prefix, &mut budget);
-                if keys.is_none_or(|keys| keys.iter().any(|(key, _)| is_left(key))) {
+                if keys.is_none_or(|keys| keys.iter().any(|(key, _)| is_left_behind(key))) {
                     dropped.push(api.label(prefix));
                 }
             }
@@ -78,7 +78,7 @@ impl Store {
         dropped
     }
 
-    /// Returns, for each key that an undo has written last, the file that had applied the restored value.
+    /// Returns, for each key that was last written by an undo, the file that originally applied the restored value.
     fn find_owners_of_restored_keys(
         &self,
         api: Api,
@@ -112,7 +112,7 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // Assume the owner of the prefix, in case the history has no earlier change of the key.
+                    // Default to the file that owns the prefix, in case the history has no earlier change of the key.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

@@ -1,7 +1,7 @@
-//! The proofs that an authenticated caller wrote the current value of a key while access control was on.
+//! Authorship proofs: evidence that an authenticated caller wrote a key's current value while access control was on.
 //!
-//! They exist from cluster version 6 on, and only tracked keys get one. A proof names one version of its key, so any write that
-//! does not renew it makes it void. Proofs are kept apart from the records, and outlast them.
+//! Proofs exist from cluster version 6 on, and only for tracked keys. A proof refers to one version of its key, so any write
+//! that does not renew the proof invalidates it. Proofs are stored separately from the audit records, and outlive them.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::fleet::history::ByteString;
 use crate::store::Store;
 use crate::store::encoding::hash;
 
-/// The proven keys of one keyspace, each with the index or revision of its proven version.
+/// The keys of one keyspace that an authenticated caller wrote, each with the index or revision of that write.
 #[derive(Clone, Default)]
 pub(super) struct Proofs {
     versions: OrdMap<Bytes, u64>,
@@ -31,12 +31,12 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
-/// The part that a caller has in the values after an ordinary write.
+/// The values that count as written by the caller after an ordinary write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
-    /// The access rules were not checked, as for a member's own command.
+    /// No values, because the access rules were not checked, as for a member's own command.
     None,
-    /// The write may have kept a value that its caller has never seen, as a refresh does.
+    /// Only changed values, because a write such as a refresh can keep a value that its caller has never seen.
     ChangedValues,
     AllValues,
 }
@@ -46,12 +46,12 @@ impl Proofs {
         self.versions.iter()
     }
 
-    /// Returns its hash, unless it is empty.
+    /// Returns the hash of all proofs, or `None` if there are none.
     pub(super) fn hash(&self) -> Option<u64> {
         (!self.versions.is_empty()).then_some(self.hash)
     }
 
-    /// Sets or removes the proof of a key.
+    /// Records that `version` of a key has an authenticated author. `None` removes the key's proof.
     pub(super) fn set(&mut self, key: &[u8], version: Option<u64>) {
         let hash_of = |version| hash::numbers([hash::bytes(key), version]);
 
@@ -66,18 +66,18 @@ impl Proofs {
 }
 
 impl Store {
-    /// Returns whether a version of a key has a proof.
+    /// Returns whether this version of a key is permanent and known to have an authenticated author.
     pub(super) fn is_proven(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
         let proven = self.audit.proofs[api as usize].versions.get(key);
         !stored.is_temporary && proven == Some(&stored.modified)
     }
 
-    /// Returns whether the values that a caller applies now get a proof.
+    /// Returns whether values that `caller` applies now are recorded as having an authenticated author.
     pub(crate) fn can_prove(&self, caller: &Principal) -> bool {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys of a planned change whose present values have a proof.
+    /// Lists the keys of a planned change whose current values have an authorship proof.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -85,9 +85,9 @@ impl Store {
             .collect()
     }
 
-    /// Updates the proofs after an apply or an undo has written its keys.
+    /// Updates the authorship proofs after an apply or an undo has written its keys.
     pub(super) fn prove_order(&mut self, record: &AuditRecord, caller: &Principal) {
-        // The caller of an undo is not the author of the values, so they only get their earlier proofs back.
+        // For an undo, restore only the earlier proofs, because its caller is not the author of the values.
         let restored = record
             .undoes
             .map(|id| self.audit.find(id).unwrap_or_default().proven_before);
@@ -105,7 +105,7 @@ impl Store {
         }
     }
 
-    /// Updates the proofs after an ordinary write. Returns the keys that had a proof before.
+    /// Updates the authorship proofs after an ordinary write. Returns the keys that had a proof before the write.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -131,19 +131,20 @@ impl Store {
                 let is_from_caller = match authorship {
                     Authorship::None => false,
                     Authorship::ChangedValues => !keeps_value,
-                    // The repetition of a request with an idempotency key succeeds without writing.
+                    // Require a new version, because a retry with an idempotency key succeeds without writing.
                     Authorship::AllValues => before
                         .as_ref()
                         .is_none_or(|old| old.modified != new.modified),
                 };
-                was_proven && keeps_value || is_from_caller && self.excludes_guests(api, key)
+                let keeps_proof = was_proven && keeps_value;
+                keeps_proof || (is_from_caller && self.excludes_guests(api, key))
             });
             self.audit.proofs[api as usize].set(key, proven.map(|new| new.modified));
         }
         proven_before
     }
 
-    /// Removes the proofs that writes below untracked prefixes have made void.
+    /// Removes the stale proofs of untracked keys that have since been overwritten or deleted.
     pub(super) fn drop_void_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 
@@ -160,7 +161,8 @@ impl Store {
             .is_some_and(|stored| self.is_proven(api, key, &stored))
     }
 
-    /// Returns whether only an authenticated caller can write a key now. The entry of a v2 write has no principal.
+    /// Returns whether only authenticated callers can write a key now. This stands in for checking the caller, which the log
+    /// entry of a v2 write does not identify.
     fn excludes_guests(&self, api: Api, key: &ByteString) -> bool {
         if !self.access.enabled {
             return false;
@@ -169,7 +171,7 @@ impl Store {
             return true;
         }
 
-        // The permission for a directory is enough to create an in-order key in it.
+        // Check the parent too, because write access to a directory is enough to create an in-order key in it.
         let key = key.to_text();
         let parent = list_ancestors(&key).next().unwrap_or("/");
         let guest = &Principal::Anonymous;

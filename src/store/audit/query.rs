@@ -1,4 +1,4 @@
-//! The records as a reader may see them, and as the leader logs them.
+//! Reading audit records: filtered by a caller's permissions, or summarized for the leader's log output.
 
 use jiff::Timestamp;
 
@@ -12,13 +12,13 @@ use crate::api::Api;
 use crate::fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix};
 use crate::store::{Path, Store};
 
-/// The number of records of a query without a limit.
+/// Number of records returned if a query sets no limit.
 const DEFAULT_LIMIT: usize = 100;
 
-/// The number of keys that a record names without its values.
+/// Maximum number of keys listed when a record is shown without values.
 const NAMED_MAX: usize = 10;
 
-/// A record without values, for the leader's log.
+/// A summary of an audit record, without values, for the leader's log output.
 pub(crate) struct LoggedChange {
     pub(crate) id: u64,
     pub(crate) author: Author,
@@ -29,8 +29,10 @@ pub(crate) struct LoggedChange {
 }
 
 impl Store {
-    /// Returns the records that a query selects, reduced to the keys that the caller may read now. With `hides_v2`, only root
-    /// sees v2 keys, as it does in a backup. It takes time in proportion to the whole history.
+    /// Returns the records that a query selects, reduced to the keys that the caller may read now.
+    ///
+    /// With `hides_v2`, only root sees v2 keys, since root can read them in a backup anyway. The cost is linear in the size
+    /// of the whole history.
     pub(crate) fn read_history(
         &self,
         caller: &Principal,
@@ -46,8 +48,9 @@ impl Store {
             }
             self.rights_in(api, caller)
         });
+
         let key = query.key.as_deref().map(|key| key.trim_end_matches('/'));
-        // Other commands accept a v2 key without its first slash too.
+        // Normalize the key for v2, so that the leading slash is optional, as in other commands.
         let path = key.map(Path::clean);
         let keys = [path.as_deref().map(|path| path.trim_end_matches('/')), key];
         let shows_administration = is_root && key.is_none() && query.api.is_none();
@@ -75,14 +78,17 @@ impl Store {
             let key = keys[api as usize].filter(|key| {
                 may_list(key) || rights.permits_key(Permission::Read, key.as_bytes())
             });
-            let all = self.audit.tracked(api);
-            let around = key.and_then(|key| all.find_around(key));
-            let shown = (all.iter()).filter(|prefix| may_list(prefix) || around == Some(*prefix));
+            let prefixes = self.audit.tracked(api);
+            let enclosing = key.and_then(|key| prefixes.find_around(key));
+            let shown = prefixes
+                .iter()
+                .filter(|prefix| may_list(prefix) || enclosing == Some(*prefix));
             tracked.extend(shown.map(|prefix| TrackedPrefix {
                 api,
                 prefix: to_shown(prefix).to_owned(),
             }));
         }
+
         HistoryPage {
             changes,
             more: visible.next().is_some(),
@@ -91,7 +97,7 @@ impl Store {
         }
     }
 
-    /// Converts a record, adds its outcome, and withholds the values of secret keys.
+    /// Converts a record to a history entry with its rollout outcome. Omits secret values unless the query asks for them.
     fn describe_record(&self, record: AuditRecord, query: &HistoryQuery) -> HistoryEntry {
         let is_secret = self.audit.has_secret(record.api, &record.keys);
         let decided = self
@@ -123,7 +129,7 @@ impl Store {
     }
 }
 
-/// Reduces a record to the readable keys at or below `key`; none if there are none.
+/// Reduces a record to the readable keys at or below `key`. Returns `None` if no key remains.
 fn redact(
     mut record: AuditRecord,
     rights: &KeyRights<'_>,
@@ -135,30 +141,35 @@ fn redact(
         record.message.clear();
         record.file.clear();
     }
+
     (record.keys).retain(|diff| key.is_none_or(|key| is_at_or_below(&diff.key, key)));
     (!record.keys.is_empty()).then_some(record)
 }
 
 fn to_entry(mut record: AuditRecord, with_values: bool) -> HistoryEntry {
-    let (key_count, is_partial) = (record.keys.len(), record.is_partial());
+    let key_count = record.keys.len();
+    let is_partial = record.is_partial();
+
     if !with_values {
         record.keys.truncate(NAMED_MAX);
         for diff in &mut record.keys {
-            (diff.before, diff.after) = (None, None);
+            diff.before = None;
+            diff.after = None;
         }
     }
     record.keys.shrink_to_fit();
-    let given = |text: String| (!text.is_empty()).then_some(text);
+
+    let non_empty = |text: String| (!text.is_empty()).then_some(text);
     let time = Timestamp::from_second(record.author.time.cast_signed()).unwrap_or_default();
     HistoryEntry {
         id: record.id,
         time: time.to_string(),
         by: record.author.by,
-        claim: given(record.author.claim),
+        claim: non_empty(record.author.claim),
         action: record.action,
-        subject: given(record.subject),
-        message: given(record.message),
-        file: given(record.file),
+        subject: non_empty(record.subject),
+        message: non_empty(record.message),
+        file: non_empty(record.file),
         undoes: record.undoes,
         api: (record.class == RecordClass::Keys).then_some(record.api),
         index: record.index,
@@ -176,13 +187,14 @@ fn to_logged(record: AuditRecord) -> LoggedChange {
         if !subject.is_empty() {
             subject.push_str(", ");
         }
-        // A v3 key may be as long as a request.
+        // Truncate the key, because a v3 key can be as long as a whole request.
         let start = diff.key.get(..256).unwrap_or(&diff.key);
         subject.push_str(&record.api.label(&String::from_utf8_lossy(start)));
     }
     if record.keys.len() > NAMED_MAX {
         subject.push_str(&format!(" and {} more", record.keys.len() - NAMED_MAX));
     }
+
     LoggedChange {
         id: record.id,
         author: record.author,

@@ -6,16 +6,16 @@ use crate::access::{Author, Principal};
 use crate::api::Api;
 use crate::fleet::history::{ByteString, KeyDiff};
 
-/// The size of the keys and values of one record.
+/// Maximum total size of the keys and values in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// A kind of records with bounds of its own, so that no caller can push out the records of one with more rights.
+/// A category of records. Each has its own retention limits, so that a caller cannot evict a more privileged caller's records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum RecordClass {
     #[default]
     Keys,
     Administration,
-    /// Administration that needs less than root: enrolments, reboots, and the tracking that an apply begins.
+    /// Administrative actions that do not require root: enrolments, reboots, and tracking a prefix as part of an apply.
     Routine,
 }
 
@@ -26,14 +26,14 @@ pub(super) struct AuditRecord {
     pub(super) id: u64,
     pub(super) author: Author,
     pub(super) action: String,
-    /// The object of an administrative action, or the directory that has got a TTL.
+    /// The target of an administrative action, or the directory that was given a TTL.
     pub(super) subject: String,
     pub(super) message: String,
     pub(super) file: String,
     pub(super) api: Api,
     pub(super) index: u64,
     pub(super) undoes: Option<u64>,
-    /// The prefixes of an apply, or of the apply that an undo takes back.
+    /// The prefixes that an apply covers. An undo has the prefixes of the apply that it reverts.
     pub(super) prefixes: Vec<String>,
     /// Whether keys are missing, because of [`RECORD_BYTES_MAX`].
     pub(super) is_truncated: bool,
@@ -42,7 +42,7 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The caller with whose rights the change is undone if it fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose earlier values had a proof of their author, which an undo restores.
+    /// The keys whose previous values had an authorship proof. An undo restores these proofs.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 
@@ -62,7 +62,7 @@ impl AuditRecord {
         self.action == "apply"
     }
 
-    /// Returns whether keys or values are missing.
+    /// Returns whether the record omits some of the change's keys or values.
     pub(super) fn is_partial(&self) -> bool {
         self.is_truncated || !self.keys.iter().all(has_values)
     }
@@ -72,7 +72,7 @@ pub(super) fn has_values(diff: &KeyDiff) -> bool {
     diff.before.is_some() || diff.after.is_some()
 }
 
-/// Returns the bytes that a key counts for in a record.
+/// Returns the bytes that a key's diff counts towards [`RECORD_BYTES_MAX`].
 pub(super) fn weigh(diff: &KeyDiff) -> usize {
     let values = diff.before.iter().chain(&diff.after);
     16 + diff.key.len() + values.map(|value| value.len()).sum::<usize>()

@@ -1,7 +1,7 @@
 //! The records of ordinary writes below tracked prefixes.
 //!
-//! Only a write that may be recorded carries its author, so that the others cost nothing more. One that was proposed just before
-//! its prefix became tracked is refused, and its member proposes it again with the author.
+//! A log entry carries its author only if the write may be recorded, so other writes have no overhead. A write that was
+//! proposed just before its prefix became tracked is refused, and the member proposes it again with the author.
 
 use std::sync::Arc;
 
@@ -25,11 +25,15 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // This also accepts `/a` for the prefix `/ab`, which only costs an author.
+        // Compare plain bytes. This also matches `/a` for the prefix `/ab`, which merely adds an unneeded author to the entry.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
-            is_within(path) || (tracked.find_start_after(key)).is_some_and(|it| it.starts_with(key))
+            is_within(path)
+                || tracked
+                    .find_start_after(key)
+                    .is_some_and(|start| start.starts_with(key))
         };
+
         while let Command::Once { command: inner, .. } | Command::Checked { command: inner, .. } =
             command
         {
@@ -38,6 +42,7 @@ impl Store {
         if let Command::Transaction(transaction) = command {
             return (transaction.operations()).any(|step| !step.is_read() && overlaps(step.path()));
         }
+
         let reaches_below = matches!(
             command,
             Command::Delete { .. }
@@ -48,7 +53,7 @@ impl Store {
         match command.path() {
             Some(path) if reaches_below => overlaps(path),
             Some(path) => is_within(path),
-            // A directory takes its permanent keys with it.
+            // Include expiry, because an expiring directory also removes the permanent keys inside it.
             None => matches!(command, Command::Expire),
         }
     }
@@ -63,20 +68,25 @@ impl Store {
     fn reaches_tracked_key(&self, op: &Op) -> bool {
         let tracked = self.audit.tracked(Api::V3);
         let is_within = |key: &[u8]| tracked.find(key).is_some();
-        let is_permanent =
-            |key: &[u8]| (self.find_stored(Api::V3, key)).is_some_and(|it| !it.is_temporary);
+        let is_permanent = |key: &[u8]| {
+            self.find_stored(Api::V3, key)
+                .is_some_and(|stored| !stored.is_temporary)
+        };
+
         match op {
             Op::Range(_) => false,
             Op::Put(put) => {
-                is_within(&put.key)
-                    && (put.lease == 0 && !put.ignore_lease || is_permanent(&put.key))
+                let puts_without_lease = put.lease == 0 && !put.ignore_lease;
+                is_within(&put.key) && (puts_without_lease || is_permanent(&put.key))
             }
             Op::Delete(mvcc::Delete { range, .. }) if range.end.is_empty() => {
                 is_within(&range.key) && is_permanent(&range.key)
             }
             Op::Delete(mvcc::Delete { range, .. }) => {
                 is_within(&range.key)
-                    || (tracked.find_start_after(&range.key)).is_some_and(|it| range.contains(it))
+                    || tracked
+                        .find_start_after(&range.key)
+                        .is_some_and(|start| range.contains(start))
             }
             Op::Txn(txn) => {
                 (txn.success.iter().chain(&txn.failure)).any(|op| self.reaches_tracked_key(op))
@@ -96,22 +106,25 @@ impl Store {
         if author.is_none() && matches!(command, Command::Checked { .. }) {
             return Err(self.ask_to_repeat());
         }
-        // A clone of the tree makes the write copy a part of it, so a command on one value keeps only that node.
-        let own = command.path().and_then(|path| self.tree.get(path)).cloned();
+
+        // Save the old state for the diff. For a single key, save only its node: a cloned tree would force a copy on write.
+        let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
         let is_single =
-            command.path().is_some() && !own.as_ref().is_some_and(|it| it.is_directory());
+            command.path().is_some() && !old_node.as_ref().is_some_and(|node| node.is_directory());
         let earlier = (!is_single).then(|| self.tree.nodes().clone());
         let first = events.len();
         let since = self.index;
         let outcome = self.apply_command(command, events)?;
-        if own
+
+        let was_permanent_directory = old_node
             .as_ref()
-            .is_some_and(|it| it.is_directory() && it.deadline.is_none())
+            .is_some_and(|node| node.is_directory() && node.deadline.is_none());
+        if was_permanent_directory
             && let Some(directory) = command.path()
             && self
                 .tree
                 .get(directory)
-                .is_some_and(|it| it.deadline.is_some())
+                .is_some_and(|node| node.deadline.is_some())
         {
             let record = self.describe_directory_ttl(directory);
             self.append_write(record, since, author, entry.id);
@@ -121,15 +134,16 @@ impl Store {
         let changed = events[first..].iter();
         let changed = changed.flat_map(|event| event.removed.iter().chain([&event.node.path]));
         let tracked = self.audit.tracked(Api::V2);
-        // A new TTL has no event.
+        // Add the command's path too, because changing only a TTL produces no event.
         let mut paths: Vec<&Path> = (changed.chain(command.path()))
             .filter(|path| tracked.find(path.text().as_bytes()).is_some())
             .filter(|path| !reserved::is_internal(path))
             .collect();
-        paths.sort_by(|one, other| one.text().cmp(other.text()));
+        paths.sort_by(|left, right| left.text().cmp(right.text()));
         paths.dedup();
+
         let written = paths.into_iter().map(|path| {
-            let before = (earlier.as_ref()).map_or(own.as_ref(), |nodes| nodes.get(path));
+            let before = (earlier.as_ref()).map_or(old_node.as_ref(), |nodes| nodes.get(path));
             let [before, after] =
                 [before, self.tree.get(path)].map(|node| node.and_then(StoredKey::from_node));
             WrittenKey {
@@ -147,9 +161,11 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Returns the record of the keys that will expire with a directory. It names the caller, which the expiry cannot.
+    /// Returns a record of the tracked keys that will expire with a directory. They are recorded when the TTL is set, because
+    /// the expiry itself has no caller to name.
     fn describe_directory_ttl(&self, directory: &Path) -> AuditRecord {
-        let (tracked, below) = (self.audit.tracked(Api::V2), self.tree.below(directory));
+        let tracked = self.audit.tracked(Api::V2);
+        let below = self.tree.below(directory);
         let mut diffs = below.iter().filter_map(|path| {
             tracked.find(path.text().as_bytes())?;
             let before = StoredKey::from_node(self.tree.get(path)?)?;
@@ -159,13 +175,14 @@ impl Store {
             };
             compare(path.text().into(), Some(before), Some(after))
         });
+
         AuditRecord {
             subject: directory.text().to_owned(),
             ..collect_record(Api::V2, "directory ttl", &mut diffs)
         }
     }
 
-    /// Carries out a v3 operation that may change a tracked key, and records the changes.
+    /// Executes a v3 operation that may change a tracked key, and records the changes.
     #[inline(never)]
     pub(in crate::store) fn execute_tracked_operation(
         &mut self,
@@ -173,17 +190,22 @@ impl Store {
         author: Option<&Author>,
         id: Option<CommandId>,
     ) -> Result<Reply, mvcc::Error> {
-        author.ok_or(mvcc::Error::PermissionDenied)?;
+        if author.is_none() {
+            return Err(mvcc::Error::PermissionDenied);
+        }
+
         let earlier = self.keyspace().revision();
         let reply = self.execute_v3(operation)?;
 
-        let (keyspace, tracked) = (self.keyspace(), self.audit.tracked(Api::V3));
+        let keyspace = self.keyspace();
+        let tracked = self.audit.tracked(Api::V3);
         let changed = keyspace.list_changes_at(earlier + 1).iter();
         let mut keys: Vec<_> = (changed.map(|version| &version.key))
             .filter(|key| tracked.find(key).is_some())
             .collect();
         keys.sort();
         keys.dedup();
+
         let written = keys.into_iter().map(|key| {
             let [before, after] = [earlier, earlier + 1]
                 .map(|revision| keyspace.find_at(key, revision).map(StoredKey::from_version));
@@ -205,7 +227,7 @@ impl Store {
         Ok(reply)
     }
 
-    /// Updates the proofs of the written keys, and returns the record of those that have changed.
+    /// Updates the authorship proofs of the written keys, and returns an audit record of the keys that changed.
     fn settle_write(
         &mut self,
         api: Api,
@@ -262,17 +284,19 @@ fn find_authorship(command: &Command) -> Authorship {
     }
 }
 
-/// Returns a record with these keys. Values may fill three quarters of it; later keys have only their names, while these fit.
+/// Builds a record from `diffs`. Values are omitted beyond three quarters of [`RECORD_BYTES_MAX`], and keys beyond all of it.
 fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDiff>) -> AuditRecord {
     let mut record = AuditRecord {
         api,
         action: action.to_owned(),
         ..AuditRecord::default()
     };
+
     let mut bytes = 0;
     for mut diff in diffs {
         if bytes + weigh(&diff) > RECORD_BYTES_MAX / 4 * 3 {
-            (diff.before, diff.after) = (None, None);
+            diff.before = None;
+            diff.after = None;
         }
         bytes += weigh(&diff);
         if bytes > RECORD_BYTES_MAX {

@@ -12,7 +12,7 @@ use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
 use crate::util::backoff::Backoff;
 
-/// The delays after errors. No event tells of a granted permission or of a raised cluster version.
+/// The retry delays after a failed read. Polling is needed because no event signals a new permission or cluster version.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// The hook keys at one moment, and the id of their cluster.
@@ -23,7 +23,7 @@ pub(super) struct Snapshot {
 
 pub(super) type Fetched = Result<Snapshot, HookKeysError>;
 
-/// The handle of the task, which ends when this is dropped.
+/// A handle to the task that reads the hook keys. Dropping the handle aborts the task.
 pub(super) struct Fetcher {
     pub(super) results: mpsc::Receiver<Fetched>,
     task: JoinHandle<()>,
@@ -63,7 +63,7 @@ async fn run(client: Arc<Client>, prefixes: HookPrefixes, results: mpsc::Sender<
         }
 
         if has_failed {
-            // Either result calls for another attempt.
+            // Retry after the backoff delay or the next key change, whichever comes first.
             let _ = timeout(backoff.next_delay(), watch.changed()).await;
             client.reload_credentials();
         } else {

@@ -1,6 +1,6 @@
 //! `hooks-from`: the keys below some prefixes as a second source of hook files.
 //!
-//! The `fetcher` reads the keys, and `selection` decides which of them count. A hook is saved on disk before it runs, and stays
+//! `fetcher` reads the keys, and `selection` decides which hooks to run. A hook is saved on disk before it runs, and stays
 //! there until it has ended, so that a crash cannot lose its rollback.
 
 mod fetcher;
@@ -24,25 +24,26 @@ use super::{PrintLine, hold, sleep_until};
 use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::{HookPrefixes, HookSource, Rejection, SOURCE_NAME, to_hook_name};
 
-/// The interval at which an obstacle on this host is checked again, such as a missing user or a full disk.
+/// The interval for rechecking a local problem that blocks a hook, such as a missing user or a full disk.
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
 
-/// The hooks that a host takes from keys.
+/// The hooks that a host loads from cluster keys instead of local files.
 pub(super) struct KeyHooks {
     directory: PathBuf,
     state: PathBuf,
     client: Arc<Client>,
     print: PrintLine,
-    /// The last valid opt-in.
+    /// The prefixes from the last valid `hooks-from` opt-in file.
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether `snapshot` is not the first one, so that a new hook in it comes from a change.
+    /// Whether the keys were read more than once, so that a new hook comes from a key change and not from the initial load.
     pub(super) is_following: bool,
-    /// The hooks to run, and the index of the keys that they reflect.
+    /// The hooks to run, and the keys that were rejected.
     selection: Selection,
+    /// The index or revision of the keys that `selection` was made from.
     index: u64,
-    /// The hooks on disk, which include the removed ones that have yet to end.
+    /// The hooks saved on disk, including removed hooks that are still running.
     saved: StoredHooks,
     opt_in_error: Option<String>,
     fetch_error: Option<HookKeysError>,
@@ -51,7 +52,7 @@ pub(super) struct KeyHooks {
 }
 
 impl KeyHooks {
-    /// Creates the source without any hook; see [`Self::read_opt_in`].
+    /// Creates an empty source. Call [`Self::read_opt_in`] to start loading hooks.
     pub(super) fn new(
         directory: &Path,
         state: &Path,
@@ -77,7 +78,7 @@ impl KeyHooks {
         }
     }
 
-    /// Follows the prefixes that the opt-in names now. A file with errors changes nothing.
+    /// Reads the `hooks-from` opt-in file, and watches the prefixes that it names. An invalid file keeps the previous prefixes.
     pub(super) fn read_opt_in(&mut self) {
         let opt_in = read_opt_in(&self.directory);
         self.opt_in_error = opt_in.as_ref().err().map(SourceError::to_string);
@@ -88,7 +89,7 @@ impl KeyHooks {
             self.follow(prefixes);
         }
 
-        // A local hook may have come or gone too.
+        // Select again even if the prefixes are unchanged, because a local hook file may have been added or removed.
         self.choose_hooks();
     }
 
@@ -119,7 +120,7 @@ impl KeyHooks {
         self.index = 0;
     }
 
-    /// Waits for news, and returns whether [`Self::list`] has changed. Cancel safe.
+    /// Waits for the next fetch result or recheck, and returns whether [`Self::list`] has changed. Cancel safe.
     pub(super) async fn next(&mut self) -> bool {
         let was_denied = self.is_denied();
         let Some(fetcher) = &mut self.fetcher else {
@@ -133,7 +134,7 @@ impl KeyHooks {
                     self.snapshot = Some(snapshot);
                     self.fetch_error = None;
                 }
-                // An outage says nothing about an earlier refusal.
+                // Keep the earlier error during an outage, because a refusal may still apply.
                 Err(HookKeysError::Unavailable(_)) if self.fetch_error.is_some() => {}
                 Err(error) => self.fetch_error = Some(error),
             },
@@ -148,13 +149,13 @@ impl KeyHooks {
         self.selection.hooks != before || self.is_denied() != was_denied || has_recovered
     }
 
-    /// Returns the hooks to run, by name. Local hooks win over them.
+    /// Returns the hooks to run, by name. A local hook with the same name takes precedence.
     pub(super) fn list(&self) -> BTreeMap<String, Result<Hook, SourceError>> {
         let is_verified = !self.client.list_verified_endpoints().is_empty();
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
-            // The templates of a unit give root as the hook does, so they need the same connection.
+            // Require a verified endpoint even for a saved hook, because the keys that it renders into units can grant root.
             let hook = if is_verified {
                 stored.parse()
             } else {
@@ -171,7 +172,7 @@ impl KeyHooks {
         hooks
     }
 
-    /// Returns the label of the key of a hook.
+    /// Returns the display name of the key that defines the hook `name`.
     pub(super) fn find_label(&self, name: &str) -> Option<String> {
         Some(self.selection.hooks.get(name)?.source.label())
     }
@@ -187,7 +188,7 @@ impl KeyHooks {
 
         for name in &ended {
             self.saved.remove(name);
-            // An event hook that returns must not replay the changes of its absence. State hooks have no such file.
+            // Delete an event hook's position, so that it does not replay missed changes if re-added. State hooks have none.
             let _ = std::fs::remove_file(self.state.join(format!("{name}.state")));
         }
 
@@ -206,7 +207,7 @@ impl KeyHooks {
             return;
         };
 
-        // Forget the hooks of another cluster if the operator has accepted this one.
+        // Forget the hooks kept from the previous cluster once the operator has accepted the new cluster.
         let mut before = self.selection.hooks.clone();
         if self
             .find_hold()
@@ -244,13 +245,13 @@ impl KeyHooks {
     }
 
     fn save(&mut self, hooks: &StoredHooks) -> Result<(), SourceError> {
-        let mut all = self.saved.clone();
-        all.extend(hooks.clone());
+        let mut merged = self.saved.clone();
+        merged.extend(hooks.clone());
 
-        if all != self.saved {
-            stored::save(&self.state, &all)
+        if merged != self.saved {
+            stored::save(&self.state, &merged)
                 .map_err(|error| SourceError::Write(stored::to_path(&self.state), error))?;
-            self.saved = all;
+            self.saved = merged;
         }
         Ok(())
     }
@@ -265,7 +266,7 @@ impl KeyHooks {
         })
     }
 
-    /// Returns the lasting reason why the host takes no change of its hooks.
+    /// Returns the fetch or save error that keeps the host from updating its hooks. Ignores transient outages.
     fn find_fault(&self) -> Option<String> {
         let lasting = self
             .fetch_error
@@ -288,14 +289,15 @@ impl KeyHooks {
         self.find_fault()
     }
 
-    /// Reports the source, and logs its new problems. `is_settled` tells whether exactly the listed hooks run.
+    /// Publishes the status of `hooks-from`, and logs new problems. `is_settled` means that the running hooks
+    /// match [`Self::list`].
     pub(super) fn report(&self, notify: &Notify, is_settled: bool) {
-        // A local hook may have had this name before it was reserved.
+        // Leave the status entry alone if a local hook has this name, which older releases did not reserve.
         if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
-            return self
-                .opt_in_error
-                .iter()
-                .for_each(|error| (self.print)(None, error));
+            if let Some(error) = &self.opt_in_error {
+                (self.print)(None, error);
+            }
+            return;
         }
         if self.prefixes.is_none() && self.opt_in_error.is_none() {
             return notify.remove(SOURCE_NAME);

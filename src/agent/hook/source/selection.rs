@@ -1,4 +1,4 @@
-//! Choosing the hooks that a host runs, from the present keys and the hooks that it had. Pure.
+//! Choosing the hooks that a host runs, from the current keys and its previous hooks. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,19 @@ use crate::agent::hook::schema::opt_in::is_below;
 use crate::agent::hook::schema::stored::{StoredHook, StoredHooks};
 use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to_hook_name};
 
-/// The result of comparing the keys with the hooks that a host had.
+/// The hooks chosen to run on this host, and the hook keys that were rejected.
 #[derive(Default)]
 pub(super) struct Selection {
     pub(super) hooks: StoredHooks,
     pub(super) rejected: Vec<RejectedHook>,
-    /// The names of the hooks that are kept only because a new cluster has no hook below their prefix.
+    /// The hooks kept from a previous cluster, because the new cluster has no hooks below their prefix yet.
     pub(super) held: BTreeSet<String>,
 }
 
-/// A verdict against a key, and its reason.
+/// The kind of rejection of a hook key, and a message that explains it.
 pub(super) type Objection = (Rejection, String);
 
-/// Chooses the hooks. `check` tells whether this host can run a valid hook of some name.
+/// Chooses the hooks to run. `check` gets each valid hook with its name, and fails if this host cannot run it.
 pub(super) fn select(
     prefixes: &HookPrefixes,
     snapshot: &Snapshot,
@@ -73,13 +73,13 @@ pub(super) fn select(
     selection
 }
 
-/// Returns the hook in a key. `namesakes` are all keys with its name.
+/// Validates and parses the hook in a key. `namesakes` are all keys that map to the same hook name.
 fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Result<Hook, Objection> {
     if let Some(distrust) = key.distrust {
         return Err((Rejection::Refused, distrust.to_string()));
     }
 
-    // A key of an unproven author must not displace a proven one.
+    // Count only trusted keys as duplicates, so that an unauthenticated writer cannot displace a trusted hook.
     let rival = namesakes
         .iter()
         .find(|other| other.key != key.key && other.distrust.is_none());

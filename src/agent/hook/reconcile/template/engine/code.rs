@@ -1,4 +1,4 @@
-//! Static questions about the bytecode of a template. MiniJinja is a stack machine: operands precede their instruction.
+//! Static analysis of a template's bytecode. MiniJinja is a stack machine: operands precede their instruction.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns the instruction that has pushed an operand, unless a later operand has branches.
+    /// Returns the position of the instruction that pushed operand `index` for `pc`, or `None` if a later operand has branches.
     pub(super) fn find_operand(self, pc: u32, index: usize) -> Option<u32> {
         let mut values_above = self.count_operands(pc)?.checked_sub(index + 1)?;
         let mut producer = pc.checked_sub(1)?;
@@ -50,18 +50,18 @@ impl<'c, 's> Code<'c, 's> {
         Some(producer)
     }
 
-    /// Returns the last of several operands if it is a literal, and not only one branch of `or` or `else`.
+    /// Returns the right operand of the operator at `pc` if it is a literal. A literal branch of `or` or `else` does not count.
     pub(super) fn find_last_literal(self, pc: u32) -> Option<&'c Value> {
         self.count_operands(pc.checked_sub(2)?)?;
         self.constant(pc - 1)
     }
 
-    /// Returns an operand that is a literal text.
+    /// Returns operand `index` of the instruction at `pc`, if it is a string literal.
     pub(super) fn find_text_operand(self, pc: u32, index: usize) -> Option<&'c str> {
         self.constant(self.find_operand(pc, index)?)?.as_str()
     }
 
-    /// Returns the number of values that an instruction replaces by its one result.
+    /// Returns how many values an expression instruction pops to push its result, or `None` for other instructions.
     pub(super) fn count_operands(self, pc: u32) -> Option<usize> {
         use Instruction as I;
 
@@ -83,7 +83,7 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns how the result of an instruction is tested. Results that are always booleans are left out.
+    /// Returns how an instruction's result is tested for truth, or `None` if it is not tested or is always a boolean.
     pub(super) fn find_truth_test(self, pc: u32) -> Option<TruthTest> {
         use Instruction as I;
 
@@ -138,7 +138,7 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns the instruction after `x and x`, given the last one of the first `x`.
+    /// Matches the pattern `x and x`, where `pc` ends the first `x`. Returns the position after the second `x`.
     fn skip_repetition(self, pc: u32) -> Option<u32> {
         let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
             return None;
@@ -149,7 +149,7 @@ impl<'c, 's> Code<'c, 's> {
             start = self.find_operand(start, 0)?;
         }
 
-        // MiniJinja's instructions do not implement `PartialEq`.
+        // Compare debug output, because MiniJinja's instructions do not implement `PartialEq`.
         let describe = |at| format!("{:?}", self.0.get(at));
         let offset = pc + 2 - start;
         if (start..=pc).any(|at| describe(at) != describe(at + offset)) {
@@ -177,7 +177,7 @@ impl<'c, 's> Code<'c, 's> {
         Some((variable, fields + &field))
     }
 
-    /// Adds the names that this code uses.
+    /// Adds the names that this code reads, assigns and calls to `names`.
     pub(super) fn collect_names(self, names: &mut Names<'s>) {
         let mut macros = std::collections::BTreeMap::new();
         for (pc, instruction) in self.iter() {
@@ -191,7 +191,7 @@ impl<'c, 's> Code<'c, 's> {
                     names.assigned.insert(name);
                     names.add_copy(Some(name), self.variable(pc.saturating_sub(1)));
                 }
-                // The names of a macro's parameters are its last operand.
+                // Remember the macro's parameter names (its last operand), to match them with the arguments of later calls.
                 Instruction::BuildMacro(name, ..) => {
                     macros.extend(self.constant(pc - 1).map(|list| (name, list)))
                 }
@@ -213,11 +213,11 @@ impl<'c, 's> Code<'c, 's> {
     }
 }
 
-/// A use of the truth of a value.
+/// The context in which a value's truthiness is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TruthTest {
     Condition,
-    /// `value or other` outside of a condition, which passes any text on.
+    /// `value or other` outside of a condition, which selects a default value.
     Fallback,
     /// `value and value | bool`, where the first operand only guards against a missing key.
     Presence,
@@ -229,7 +229,7 @@ pub(super) struct Names<'s> {
     pub(super) read: BTreeSet<&'s str>,
     pub(super) assigned: BTreeSet<&'s str>,
     pub(super) called: BTreeSet<&'s str>,
-    /// Each variable or parameter that gets the value of another variable, with that variable.
+    /// The `(target, source)` pairs in which a variable or macro parameter receives the value of another variable.
     copies: BTreeSet<(String, &'s str)>,
 }
 
@@ -238,7 +238,7 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Returns the variables that the template never assigns, among `name` and those that it is copied from.
+    /// Follows assignments back from `name`, and returns the variables reached (including `name`) that are never assigned.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

@@ -1,4 +1,4 @@
-//! Parsed documents, whose texts get the origin of the document, and whose mappings get their `order`.
+//! Builds template values from parsed JSON or YAML. Strings inherit the document's source key, and mappings may be sorted.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use super::findings::MappingSource;
 use super::order;
 use super::rules::{is_list, list_items};
 
-/// The builder of the values of one document. The parsers bound its recursion.
+/// A builder of template values for one parsed document. The parsers' depth limits bound its recursion.
 pub(super) struct DocumentBuilder {
     pub(super) origin: Origin,
     /// The line of the template that parses the document.
@@ -27,7 +27,7 @@ impl DocumentBuilder {
         Some(document)
     }
 
-    /// Rebuilds a document that a filter or a function has parsed.
+    /// Rebuilds an already parsed document, tagging its strings with `origin` and sorting its mappings if required.
     pub(super) fn adopt(&self, document: Value) -> Value {
         if is_list(&document) {
             return list_items(&document).map(|item| self.adopt(item)).collect();

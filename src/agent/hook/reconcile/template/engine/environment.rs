@@ -16,7 +16,7 @@ use crate::agent::hook::reconcile::keys::tree::Tree;
 /// The functions that return text from outside of the template and its `vars`.
 const READERS: [&str; 7] = ["confd_resource", "env", "get", "glob", "ls", "node", "tree"];
 
-/// The other functions that Jinja does not have.
+/// The functions added to Jinja besides [`READERS`].
 const HELPERS: [&str; 4] = ["debug", "exists", "fail", "json"];
 
 /// Builds the environment for templates that read `tree` and these environment variables.
@@ -50,19 +50,19 @@ pub(super) fn build(
     engine
 }
 
-/// Adapts the environment to one template.
+/// Sets the instruction limit, the globals and the handling of undefined values for one template.
 pub(super) fn adapt(engine: &mut Environment<'_>, input: &Input<'_>, names: &Names<'_>) {
     engine.set_fuel(input.fuel);
     if has_host_read(input.text) {
         engine.add_global("host", input.host.to_value());
     }
 
-    // Ansible allows no undefined value as a condition, but `if get(KEY)` is the test for a missing key.
+    // Reject undefined conditions as Ansible does, unless the template reads keys: `if get(KEY)` tests for a missing key.
     if input.options.is_ansible && !reads_keys(names) {
         engine.set_undefined_behavior(UndefinedBehavior::Strict);
     }
 
-    // Remove the functions that the template never calls, so that `debug | default(false)` is about a variable.
+    // Remove the functions that the template never calls, so that `debug | default(false)` refers to a variable.
     if input.options.is_strict || input.options.is_ansible || !input.vars.is_empty() {
         for name in READERS.into_iter().chain(HELPERS) {
             if !names.called.contains(name) {
@@ -77,7 +77,7 @@ pub(super) fn reads_keys(names: &Names<'_>) -> bool {
     READERS.iter().any(|name| names.called.contains(name))
 }
 
-/// Returns the value of a text in JSON, or the default if it is not valid.
+/// Parses a JSON string. Invalid JSON gives `default`, or an error if there is no default.
 fn parse_json(text: Arc<str>, default: Option<Value>) -> Result<Value, Error> {
     serde_json::from_str(&text).or_else(|error| {
         default.ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! The error of a template. It names the line and the key, and never has a value, which may be a password.
+//! Template errors. They name the line and the key, but never include a value, which may be a password.
 
 use minijinja::value::Value;
 use minijinja::{Error, ErrorKind};
@@ -18,7 +18,7 @@ pub(crate) struct RenderError {
     pub(crate) line: Option<usize>,
     /// The message that the template has passed to `fail`, shortened for a status line.
     pub(crate) fail_message: Option<String>,
-    /// Whether the cause is a type mistake or an unusable variable.
+    /// Whether the cause is a type mistake or an unsupported value in `vars`.
     pub(crate) is_type_mistake: bool,
     /// Whether the rendering has reached an unknown filter, test or function.
     pub(crate) is_unknown_name: bool,
@@ -57,7 +57,7 @@ impl RenderError {
     pub(super) fn from_engine(name: &str, source: &str, error: &Error) -> Self {
         let cause = std::error::Error::source(error);
 
-        // MiniJinja wraps an error within a block.
+        // Unwrap an error from inside a block, because MiniJinja's wrapper hides the real cause.
         if error.kind() == ErrorKind::EvalBlock
             && let Some(inner) = cause.and_then(|cause| cause.downcast_ref())
         {
@@ -92,19 +92,19 @@ impl RenderError {
     }
 }
 
-/// Ends the rendering, so that the hook keeps its files and reports the message.
+/// Implements `fail(message)`, which aborts the rendering. The hook then keeps its files and reports the message.
 pub(super) fn fail(message: &str) -> Result<Value, Error> {
     Err(Error::from(ErrorKind::InvalidOperation).with_source(FailCall(message.to_owned())))
 }
 
-/// Returns the reason for an error of MiniJinja, with the keys that it is about.
+/// Returns a user-facing description of a MiniJinja error, naming the keys involved.
 fn describe(source: &str, error: &Error) -> String {
     let tag = error
         .range()
         .and_then(|range| find_tag(source, range.start));
     let reason = match (error.kind(), error.detail()) {
         (ErrorKind::InvalidOperation, Some(detail)) => trace::remove_operands(detail).to_owned(),
-        // `**` makes the names of arguments from a value.
+        // Omit the argument's name, because with `**` it may come from a secret value.
         (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
         (ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
         (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
@@ -136,7 +136,7 @@ fn describe(source: &str, error: &Error) -> String {
         error.kind(),
         ErrorKind::InvalidOperation | ErrorKind::CannotUnpack | ErrorKind::UndefinedError
     );
-    // The tag of a missing key names it.
+    // Do not append the key if the quoted tag already shows it in a `get(...)` call.
     let is_named =
         error.kind() == ErrorKind::UndefinedError && tag.is_some_and(|tag| tag.contains("get("));
     match trace::describe() {
@@ -145,7 +145,7 @@ fn describe(source: &str, error: &Error) -> String {
     }
 }
 
-/// Returns the inside of the tag at an offset.
+/// Returns the content of the `{{ }}` or `{% %}` tag that contains the byte offset `at`.
 fn find_tag(source: &str, at: usize) -> Option<&str> {
     let (before, after) = source.split_at_checked(at)?;
     let start = before.rfind("{{").max(before.rfind("{%"))?;

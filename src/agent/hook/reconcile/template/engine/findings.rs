@@ -1,6 +1,6 @@
 //! The type mistakes of the current rendering, and their messages.
 //!
-//! They are kept per thread, because MiniJinja reads the items of a value without any context.
+//! They are thread-local, because MiniJinja passes no context when it reads the items of a value.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -81,27 +81,27 @@ impl Mistake {
     }
 }
 
-/// The cause of an error whose message is complete.
+/// An error source that carries a finished, user-facing message.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Explained(String);
 
-/// Returns an error whose message needs only the template's name and line.
+/// Returns an error whose message is shown unchanged, after the template's name and line.
 pub(super) fn explained(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message.clone()).with_source(Explained(message))
 }
 
-/// The observations of one rendering.
+/// The warnings and statistics collected during one rendering.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The first mapping that was listed in another order than it was written in.
+    /// The first mapping that the template iterated over in an order other than its written order.
     pub(super) reordered: Option<MappingSource>,
-    /// A hash of the names in each such mapping.
+    /// One hash of the keys of each reordered mapping that the template iterated over.
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
-    /// The message for the first unusable variable that was read.
+    /// The error message for the first unsupported `vars` value that the template read.
     pub(super) unusable: Option<String>,
 }
 
@@ -111,7 +111,7 @@ pub(super) struct Warning {
     pub(super) message: String,
 }
 
-/// The line that has built a mapping, and the key that it was parsed from.
+/// The template line that built a mapping, and the key that the mapping was parsed from.
 #[derive(Clone, Debug)]
 pub(super) struct MappingSource {
     pub(super) line: usize,
@@ -128,7 +128,7 @@ pub(super) fn update<T>(change: impl FnOnce(&mut Findings) -> T) -> T {
     FINDINGS.with_borrow_mut(change)
 }
 
-/// Records a warning. A loop reports each mistake of a line once, with the first key.
+/// Records a warning. The same mistake on the same line, as in a loop, is reported only for its first value.
 pub(super) fn warn(line: usize, mistake: Mistake, value: &Value) {
     update(|findings| {
         let is_same = |warning: &Warning| warning.line == line && warning.mistake == mistake;
@@ -144,7 +144,7 @@ pub(super) fn warn(line: usize, mistake: Mistake, value: &Value) {
     });
 }
 
-/// Fails if the template has read an unusable variable.
+/// Fails if the template has read an unsupported value from `vars`.
 pub(super) fn check_usable() -> Result<(), Error> {
     match update(|findings| findings.unusable.take()) {
         Some(message) => Err(explained(message)),

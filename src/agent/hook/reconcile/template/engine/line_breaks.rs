@@ -1,7 +1,7 @@
-//! The line-break rule for a template that has Ansible's syntax and also reads keys.
+//! Prevents key values from injecting lines into a template that uses Ansible's syntax.
 //!
-//! Line breaks of the template and of `vars` are marked as if by `| safe`. A computed text gets the mark only if none of its
-//! line breaks can be from a key. So a step that this module does not know leads to an error, and never to an added line.
+//! Line breaks in the template and in `vars` are marked safe, as if by `| safe`. A computed string is marked only if none of
+//! its line breaks can come from a key. An operation unknown to this module thus causes an error, never an injected line.
 
 use minijinja::value::{Value, ValueKind};
 
@@ -12,14 +12,15 @@ use super::rules::{is_list, list_items};
 /// Maximum depth to which values are searched for line breaks.
 const DEPTH_MAX: usize = 150;
 
-/// Steps that only copy text, or add line breaks of their own. Others, such as `b64decode`, can make one from a key's text.
+/// Filters and methods that only copy text or add their own line breaks (`""` stands for operators). Others, such as
+/// `b64decode`, can turn a key's value into a line break.
 #[rustfmt::skip]
 const COPYING: &[&str] = &[
     "", "capitalize", "center", "comment", "indent", "join", "lower", "lstrip", "quote", "replace", "rstrip", "split",
     "string", "strip", "title", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "trim", "truncate", "upper", "wordwrap",
 ];
 
-/// Marks the line breaks of a text, or of the texts in a list or a mapping.
+/// Marks a string's line breaks as safe to print. Recurses into lists and mappings.
 pub(super) fn allow(value: &Value) -> Value {
     if value.is_kwargs() {
         let pairs = list_pairs(value).map(|(name, item)| (name.to_string(), allow(&item)));
@@ -38,19 +39,20 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks the result of a filter or a method, or of an operator, whose name is empty.
+/// Marks the line breaks in `result` as safe if the operation only copies text and all its operands are safe.
+/// `name` is the filter or method, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
     let count_controls = |value: &Value| {
         let letters = value.as_str()?.split_inclusive(|_| true);
         Some(letters.filter_map(find_control).count())
     };
     let only_copies = match name {
-        // In a replacement, only the escapes for groups copy text.
+        // Accept only group references in the replacement, because other escapes can create a line break.
         "regex_replace" => operands
             .get(2)
             .and_then(Value::as_str)
             .is_some_and(has_only_groups),
-        // `%c` makes any character from a number.
+        // Require the same number of control characters as in the format, because `%c` can create any character.
         "format" => operands.first().and_then(count_controls) == count_controls(&result),
         _ => COPYING.contains(&name),
     };
@@ -67,7 +69,7 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Returns operands without marks. With a marked pattern, `replace` would refuse the line breaks that it is to remove.
+/// Returns the operands without their safe marks. With a safe pattern, `replace` would reject the line breaks to be removed.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand
@@ -77,7 +79,7 @@ pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     operands.iter().map(remove).collect()
 }
 
-/// Returns whether all line breaks in a value are marked.
+/// Returns whether all line breaks in a value are marked as safe to print.
 fn is_allowed(value: &Value, depth: usize) -> bool {
     if depth > DEPTH_MAX {
         return false;

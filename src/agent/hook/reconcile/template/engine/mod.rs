@@ -1,4 +1,4 @@
-//! The template engine: from a template, keys and variables to a text and warnings. Pure.
+//! The template engine: it renders a template with keys and variables into text and warnings. This module does no I/O.
 //!
 //! MiniJinja compiles a template to bytecode, into which `rewrite` inserts a `probe` at each operator, condition and filter.
 //! The probes apply the `rules` for type mistakes, and collect `findings`. They also keep the `order` of mappings, and the
@@ -40,7 +40,7 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The number of keys read, and the size of the file, from which a rendering is too costly to run twice at each change.
+/// The thresholds (keys read, or output size) from which a rendering is too costly to run twice for the mapping order check.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -56,13 +56,13 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Returns whether a hook of 0.3.0 may have these options, so that its files must stay the same.
+    /// Returns whether these are the options of release 0.3.0, for which the rendered output must not change.
     fn keeps_released_output(self) -> bool {
         !self.is_strict && !self.is_ansible
     }
 }
 
-/// A template with all that it may read.
+/// A template and all the data that it can read.
 pub(crate) struct Input<'a> {
     /// The name of the template in messages.
     pub(crate) name: &'a str,
@@ -72,7 +72,7 @@ pub(crate) struct Input<'a> {
     pub(crate) environment: &'a Variables,
     pub(crate) vars: &'a Vars,
     pub(crate) host: &'a HostFacts,
-    /// The verdicts of the hook's previous rendering.
+    /// Cached results from the hook's previous rendering, which tell whether sorting mappings changes the output.
     pub(crate) order_verdicts: &'a OrderVerdicts,
     /// A limit on MiniJinja's steps, for a caller that cannot limit time.
     pub(crate) fuel: Option<u64>,
@@ -115,7 +115,7 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         Err(error) => return Err(RenderError { warnings, ..error }),
     };
 
-    // The template may have sorted or only searched the items, so warn only if the written order gives another file.
+    // Render again with unsorted mappings, and warn only if the output differs: the template may not depend on the order.
     let mut order_verdicts = OrderVerdicts::new();
     if let Some(mapping) = findings.reordered {
         let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
@@ -144,7 +144,7 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     })
 }
 
-/// Checks a template as far as that needs no keys, and returns the warnings.
+/// Checks a template statically, without reading keys, and returns the warnings.
 ///
 /// # Errors
 ///
@@ -157,7 +157,7 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Templates of earlier releases and of Ansible's roles work with an unknown name in a branch that they never take.
+    // Only warn about an unknown name in a branch, because older templates and Ansible roles work if they never take it.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {
@@ -180,7 +180,7 @@ pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
     Program::compile(name, &source).map(drop)
 }
 
-/// Reports Ansible's header in a template that has another syntax.
+/// Warns about a `#jinja2:` header in a template without `syntax: ansible`. In strict mode, the header is an error.
 fn check_header(name: &str, text: &str, options: Options) -> Result<Vec<String>, RenderError> {
     if options.is_ansible || !text.starts_with("#jinja2:") {
         return Ok(Vec::new());

@@ -8,10 +8,10 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// Whether sorting has changed the file of a large rendering, by its [`fingerprint`].
+/// A cache of whether sorting mappings changed the output of a large rendering, keyed by [`fingerprint`].
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A mapping that is sorted by key, and records it when a template depends on that.
+/// A mapping sorted by key. If sorting changed its order, iterating over it is recorded in the findings.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -59,7 +59,7 @@ pub(super) fn sort(value: Value, source: &MappingSource) -> Value {
     from_pairs(list_pairs(&value).collect(), source)
 }
 
-/// Builds a sorted mapping from pairs. The last of equal keys wins.
+/// Builds a sorted mapping from pairs. If a key occurs more than once, its last value wins.
 pub(super) fn from_pairs(mut pairs: Vec<(Value, Value)>, source: &MappingSource) -> Value {
     let mut reordered = None;
     if !pairs.is_sorted_by_key(|(key, _)| key) {
@@ -85,7 +85,7 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs a step whose result does not depend on the order of mappings.
+/// Runs `step` without counting its iteration over mappings as a dependency on their order.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -93,7 +93,7 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Identifies a template together with the names in the reordered mappings that it has listed. Their values do not count.
+/// Hashes a template together with the keys, but not the values, of the reordered mappings that it iterated over.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! The probes that `rewrite` inserts. They apply the `rules`, and pass the origin of a text on to what is made from it.
+//! Probes: the runtime checks that `rewrite` inserts. They apply the type `rules`, and track which key each string comes from.
 
 use std::fmt::Debug;
 
@@ -18,7 +18,7 @@ use super::{Options, line_breaks, order};
 /// The name of the test that runs a [`Check`], and of the filter that runs an [`Action`].
 pub(super) const PROBE: &str = "__probe";
 
-/// The treatment of values in one rendering.
+/// The settings that control type checks, mapping order and line breaks during one rendering.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mode {
     pub(super) options: Options,
@@ -34,7 +34,7 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Returns a literal of the template as this mode needs it.
+    /// Returns a template literal with its line breaks marked safe or its mapping sorted, if this mode requires that.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)
@@ -56,18 +56,18 @@ pub(super) struct Probe<T> {
 
 impl<T: Debug + Send + Sync> Object for Probe<T> {}
 
-/// An inspection that changes no value.
+/// A runtime type check that leaves the checked value unchanged.
 #[derive(Debug)]
 pub(super) enum Check {
     Condition(Condition),
-    /// A mistake that is certain once it is reached.
+    /// A statically detected mistake, which is reported if execution reaches it.
     Known(Mistake),
     Field,
     Iteration,
     Negation,
-    /// Gets a tuple of both operands.
+    /// A check of a binary operator that receives both operands as a tuple.
     Operands(Operator),
-    /// Gets the left operand, and has the right one.
+    /// A check of a binary operator that receives the left operand. The literal right operand is stored here.
     LeftOperand(Operator, Value),
 }
 
@@ -84,7 +84,7 @@ pub(super) enum Operator {
     Subscript,
 }
 
-/// The source of a value whose truth is tested.
+/// Static information about an expression that is tested for truth.
 #[derive(Debug)]
 pub(super) struct Condition {
     pub(super) test: TruthTest,
@@ -94,14 +94,14 @@ pub(super) struct Condition {
     pub(super) required: Option<String>,
 }
 
-/// A step that returns a value.
+/// An operation that a probe performs on the template's behalf, returning its result.
 #[derive(Debug)]
 pub(super) enum Action {
     Filter(String),
     Test(String),
     Method(String),
     Function(String),
-    /// Takes the tuple of an operator's operands, and its result.
+    /// Propagates the source key and safe line breaks from an operator's operands (passed as a tuple) to its result.
     Derive,
     SortMapping,
 }
@@ -148,7 +148,7 @@ impl Probe<Check> {
         match operator {
             Operator::Addition => rules.check_addition(left, right),
             Operator::Multiplication => rules.check_multiplication(left, right),
-            // Other text before `%` is a format.
+            // Allow a non-numeric string before `%`, because it is a format string.
             Operator::Remainder if left.as_str().is_some_and(|text| !is_number(text)) => Ok(()),
             Operator::Remainder | Operator::Arithmetic => {
                 require_number(left)?;
@@ -172,7 +172,7 @@ impl Probe<Check> {
             let unset = variable.filter(|name| state.lookup(name).is_none());
             condition.required.as_ref().or(unset)
         } else if is_function(value) {
-            // `if debug` finds the function of that name.
+            // Treat a built-in function as undefined, because `if debug` means a variable but resolves to the function.
             variable
         } else {
             None
@@ -254,7 +254,7 @@ impl Probe<Action> {
     ) -> Result<Value, Error> {
         let function = state.lookup(name).unwrap_or_default();
         if !is_function(&function) {
-            // The template has given this name to a macro or a variable.
+            // Skip the checks, because the template has shadowed the built-in function with a macro or a variable.
             return function.call(state, operands);
         }
 
@@ -284,7 +284,7 @@ impl Probe<Action> {
         })
     }
 
-    /// Returns the result of a step, with the origin and the allowed line breaks of its operands.
+    /// Propagates the source key and the safe line breaks of `operands` to the `result` of the operation `name`.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;
@@ -350,7 +350,7 @@ fn to_short_name(name: &str) -> &str {
     name.strip_prefix("ansible.builtin.").unwrap_or(name)
 }
 
-/// Adds the name to the error for an unknown filter or test, unless that is about an argument, as of `map`.
+/// Adds `name` to an unknown filter or test error, unless the unknown name was an argument, as in `map('name')`.
 fn name_unknown(error: Error, name: &str) -> Error {
     let is_unknown = matches!(
         error.kind(),

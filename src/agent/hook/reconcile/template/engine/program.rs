@@ -17,7 +17,7 @@ use super::rules::Rules;
 use super::{Input, Options, RenderError, locate};
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The text of a template as MiniJinja gets it. Lines keep their numbers.
+/// A template's text after preprocessing for MiniJinja. Line numbers are preserved.
 pub(super) struct Source {
     text: String,
     syntax: SyntaxConfig,
@@ -84,7 +84,7 @@ impl<'s> Program<'s> {
             .map(Code)
     }
 
-    /// Renders the template once, and leaves nothing in the thread's records.
+    /// Renders the template once, and clears the thread-local trace and findings afterwards.
     pub(super) fn run(
         &self,
         engine: &Environment<'s>,
@@ -101,7 +101,7 @@ impl<'s> Program<'s> {
             self.warn_of_unreached_conditions(input.tree);
         }
 
-        // An unusable variable is the cause of whatever has failed after it.
+        // Report an unsupported `vars` value in place of any later error, because it is the root cause.
         let mut findings = findings::take();
         if let Some(message) = findings.unusable.take() {
             let line = result.err().and_then(|error| error.line);
@@ -133,7 +133,7 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // The formatter refuses line breaks under any kind of escaping.
+        // Turn on auto-escaping to make the formatter reject line breaks, except in an Ansible template that reads no keys.
         let escaping = if mode.is_plain_ansible() {
             AutoEscape::None
         } else {
@@ -151,7 +151,7 @@ impl<'s> Program<'s> {
         Ok(text)
     }
 
-    /// Warns of each `if get('KEY')` for a flag, since another host may take a branch that this rendering has skipped.
+    /// Warns about every `if get('KEY')` on a boolean-like value, even in skipped branches, which another host may take.
     fn warn_of_unreached_conditions(&self, tree: &Tree) {
         for code in self.list_code() {
             for (pc, instruction) in code.iter() {
@@ -161,7 +161,7 @@ impl<'s> Program<'s> {
                     && let Ok(key) = tree.watched(key)
                     && let Some(value) = tree.find(&key).and_then(|node| trace::read(node))
                 {
-                    // Rules that are not strict only record a warning.
+                    // Use non-strict options, so that the check only records a warning and cannot fail.
                     let rules = Rules {
                         line: code.line(pc),
                         options: Options::default(),

@@ -19,15 +19,16 @@ use crate::agent::hook::reconcile::keys::tree::Tree;
 /// The slot in which MiniJinja caches the lookup of [`PROBE`]. Other filters and tests move up by one.
 const PROBE_SLOT: u8 = 0;
 
-/// The number of MiniJinja's cache slots, and its value for none.
+/// The number of slots in MiniJinja's lookup cache for filters and tests.
 const SLOTS: u8 = 50;
+/// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Frequent filters and tests that have no rule and make no new text, and so are spared the cost of a probe.
+/// Common filters and tests that skip the cost of a probe, because they need no type check and create no new string.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
-/// The facts about a template that decide on its probes.
+/// The bytecode rewriter, with the context that determines which runtime checks (probes) a template needs.
 pub(super) struct Rewriter<'a, 's> {
     pub(super) mode: Mode,
     pub(super) names: &'a Names<'s>,
@@ -37,7 +38,7 @@ pub(super) struct Rewriter<'a, 's> {
 }
 
 impl<'s> Rewriter<'_, 's> {
-    /// Returns the code with its probes.
+    /// Returns a copy of the bytecode with probes inserted and jump targets adjusted.
     pub(super) fn rewrite(&self, code: Code<'_, 's>) -> Instructions<'s> {
         let mut rewritten = Instructions::new(code.0.name(), code.0.source());
         let mut new_pcs = Vec::new();
@@ -86,7 +87,8 @@ impl<'s> Rewriter<'_, 's> {
         rewritten
     }
 
-    /// Returns the text of a list that `ls('KEY')` takes for a directory. A computed key may be any leaf of a recursive walk.
+    /// Returns the key's value if the instruction calls `ls` or `tree` on a key that holds a serialized list or mapping.
+    /// Only literal keys are checked, because a recursive walk may legitimately pass any leaf.
     fn find_listed_value(&self, code: Code<'_, 's>, pc: u32) -> Option<Value> {
         let Instruction::CallFunction("ls" | "tree", _) = code.0.get(pc)? else {
             return None;
@@ -100,7 +102,8 @@ impl<'s> Rewriter<'_, 's> {
         trace::read(node).map(Value::from)
     }
 
-    /// Decides whether a tested value may be undefined. A missing key, an optional field of JSON and an omitted argument may.
+    /// Describes the condition at `pc`, including whether its value must be defined. A missing key, an optional JSON field
+    /// and an omitted argument may be undefined.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -160,7 +163,7 @@ impl<'s> Patch<'s> {
             I::CallFunction(name @ ("json" | "dict" | "range"), count) => {
                 self.call(Action::Function(name.to_owned()), count);
             }
-            // 0.3.0 lacks these fields, so a template that tests them would change its file.
+            // Keep these fields undefined as in release 0.3.0, so that an upgrade does not change the rendered file.
             I::GetAttr("previtem" | "nextitem")
                 if self.mode.options.keeps_released_output()
                     && code.variable(pc - 1) == Some("loop") =>
@@ -183,7 +186,7 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Adds an instruction of the template, with the meaning that it has in the template's syntax.
+    /// Emits an original instruction, translated to Ansible's semantics if the template uses that syntax.
     fn keep(&mut self, instruction: Instruction<'s>) {
         if self.mode.options.is_ansible {
             self.instructions.extend(ansible::translate(instruction));
@@ -192,14 +195,14 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Adds the check of an operator's operands.
+    /// Emits the type check of an instruction's operands, if it needs one.
     fn check_before(&mut self, code: Code<'_, 's>, pc: u32, instruction: &Instruction<'s>) {
         use Instruction as I;
 
         let previous = pc.saturating_sub(1);
         let literal = code.find_last_literal(pc);
         match *instruction {
-            // MiniJinja counts the items of `for ... if` in this way.
+            // Skip the addition that MiniJinja itself generates to count the items of `for ... if`.
             I::Add
                 if matches!(code.0.get(pc.saturating_sub(2)), Some(I::Swap))
                     && code.constant(previous).is_some() => {}
@@ -214,7 +217,7 @@ impl<'s> Patch<'s> {
             I::Lt | I::Lte | I::Gt | I::Gte => self.check_operands(Operator::Order, literal),
             I::In => self.check_operands(Operator::Membership, literal),
             I::CompareAndPreserve(operator) => {
-                // MiniJinja does not export the type of the operator.
+                // Match on the debug name, because MiniJinja does not export the operator's type.
                 let kind = match format!("{operator:?}").as_str() {
                     "Eq" | "Ne" => Operator::Equality,
                     "In" | "NotIn" => Operator::Membership,
@@ -223,7 +226,7 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // Spare the loops over `ls` a probe for each field of each item.
+            // Skip the fields of `ls` entries, because a probe per field and item would slow down loops.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
@@ -244,7 +247,7 @@ impl<'s> Patch<'s> {
             .push(Instruction::LoadConst(Value::from_object(probe)));
     }
 
-    /// Checks the top of the stack, and leaves it there.
+    /// Emits a check of the top stack value, which stays on the stack.
     fn check_top(&mut self, check: Check) {
         self.instructions.push(Instruction::DupTop);
         self.load_probe(check);
@@ -254,7 +257,7 @@ impl<'s> Patch<'s> {
         ]);
     }
 
-    /// Checks the two top values of the stack, and leaves them there. A literal as the right one saves building a tuple.
+    /// Emits a check of the top two stack values, which stay on the stack. A `literal` right operand avoids building a tuple.
     fn check_operands(&mut self, operator: Operator, literal: Option<&Value>) {
         if let Some(literal) = literal {
             self.instructions.push(Instruction::Swap);
@@ -279,7 +282,7 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Runs an operator, and passes its operands and its result to a probe.
+    /// Emits an operator, followed by a probe that receives its operands and its result.
     fn derive(&mut self, operator: Instruction<'s>, count: usize) {
         self.instructions
             .extend([Instruction::BuildTuple(Some(count)), Instruction::DupTop]);
@@ -288,11 +291,11 @@ impl<'s> Patch<'s> {
         self.call(Action::Derive, Some(2));
     }
 
-    /// Replaces the top values of the stack by the result of an action.
+    /// Emits a call that replaces the top `count` stack values with the result of `action`.
     fn call(&mut self, action: Action, count: Option<u16>) {
         self.load_probe(action);
 
-        // After `*arguments`, their number is on the stack, and has to include the probe.
+        // Add 1 for the probe at run time, because a call with `*arguments` has its argument count on the stack.
         if count.is_none() {
             self.instructions.extend([
                 Instruction::Swap,

@@ -10,27 +10,27 @@ use super::super::trace;
 use super::findings::{self, Mistake};
 use super::{Options, order};
 
-/// The number of items from which the type of a collection is judged.
+/// The number of items sampled to determine the item type of a collection.
 const SAMPLE_ITEMS: usize = 64;
 
 /// Filters and tests that take a number.
 #[rustfmt::skip]
 const OF_NUMBER: &[&str] = &["abs", "divisibleby", "even", "odd", "pluralize", "round"];
 
-/// Filters that take a list, and are of no use for a text.
+/// Filters that expect a list, and make no sense on a string.
 #[rustfmt::skip]
 const OF_LIST: &[&str] = &[
     "batch", "flatten", "groupby", "join", "map", "max", "min", "reject", "rejectattr", "select", "selectattr", "slice",
     "sort", "sum", "unique",
 ];
 
-/// Filters and tests whose arguments are lists too.
+/// Filters and tests that expect lists as both input and arguments.
 #[rustfmt::skip]
 const OF_LISTS: &[&str] = &[
     "chain", "difference", "intersect", "product", "subset", "superset", "symmetric_difference", "union", "zip", "zip_longest",
 ];
 
-/// Other filters that would work on the items of a collection.
+/// Filters for which the unparsed text of a list or mapping is a mistake, while other strings are not reported.
 #[rustfmt::skip]
 const OF_COLLECTION: &[&str] = &[
     "attr", "combine", "count", "dict2items", "dictsort", "first", "items", "items2dict", "last", "length", "list", "reverse",
@@ -40,7 +40,7 @@ const OF_COLLECTION: &[&str] = &[
 /// The result of a rule: an error only if the mistake ends the rendering.
 type Checked = Result<(), Error>;
 
-/// The rules, as they apply at one line of a template.
+/// The type checker for one line of a template.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rules {
     pub(super) line: usize,
@@ -48,7 +48,7 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// Fails in a strict hook, and otherwise records a warning.
+    /// Reports a type mistake: as an error in a strict hook, and otherwise as a warning.
     pub(super) fn report(self, mistake: Mistake, value: &Value) -> Checked {
         if self.options.is_strict {
             return Err(mistake.to_error(value));
@@ -57,12 +57,13 @@ impl Rules {
         Ok(())
     }
 
-    /// Returns whether a value is a text of some form. Ansible's templates may use their own texts as Ansible lets them.
+    /// Returns whether a value is a string that satisfies `has_form`. In Ansible's syntax, only strings from keys count, so that
+    /// other strings behave as in Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
 
-    /// Does the same as [`Self::is_text`], unless the template has said `| string`.
+    /// Returns whether a value passes [`Self::is_text`] and was not explicitly converted with `| string`.
     fn is_unintended_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         self.is_text(value, has_form) && !trace::find_origin(value).is_declared_text
     }
@@ -75,7 +76,7 @@ impl Rules {
             return self.report(Mistake::Unparsed, value);
         }
 
-        // The result is right until someone turns the flag off, so even a strict hook only warns.
+        // Only warn about a true flag, even in a strict hook, because the result is correct until the flag is turned off.
         if self.is_text(value, means_true) && is_from_key(value) {
             findings::warn(self.line, Mistake::Condition, value);
         }
@@ -114,7 +115,7 @@ impl Rules {
                 return require_number(count);
             }
 
-            // A template's own `'0' * width` is padding. A key may have a unit, as in `512M`.
+            // Allow the padding idiom `'0' * width` in a template. Treat a key's value as a number even with a unit (`512M`).
             let is_quantity = |written: &str| {
                 if is_from_key(text) {
                     is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
@@ -132,12 +133,12 @@ impl Rules {
 
     pub(super) fn check_equality(self, left: &Value, right: &Value) -> Checked {
         for (text, other) in pair_texts(left, right) {
-            // A field of a document may have either type, but a key is always text.
+            // Report a key's value even if it is not numeric: unlike a document's field, it can never be a number.
             if other.is_number() && (self.is_text(text, is_number) || trace::is_key_value(text)) {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // `get(KEY, false) != false` is a correct test for a missing key.
+            // Allow comparing non-boolean text with `false`, because `get(KEY, false) != false` tests for a missing key.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -172,7 +173,8 @@ impl Rules {
         self.check_sorted([left.clone(), right.clone()].into_iter())
     }
 
-    /// Checks values that are put in order. Texts of equal width, such as dates, already have the right one.
+    /// Reports numeric strings that are sorted together with numbers, or whose text order differs from their numeric order.
+    /// Strings of equal width, such as dates, sort correctly and pass.
     fn check_sorted(self, values: impl Iterator<Item = Value>) -> Checked {
         let mut texts = Vec::new();
         let mut has_number = false;
@@ -213,7 +215,7 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // A list such as `[true, 'true']` provides for both types.
+        // Accept a list with any item of the same type, because a list such as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -239,7 +241,7 @@ impl Rules {
         self.check_parsed(container)
     }
 
-    /// Checks a value of which a part or the length is taken.
+    /// Reports a key's value that is used as a list or mapping without being parsed first.
     pub(super) fn check_parsed(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) && is_from_key(value) {
             return self.report(Mistake::Unparsed, value);
@@ -247,7 +249,7 @@ impl Rules {
         Ok(())
     }
 
-    /// Checks a value whose items are used.
+    /// Reports iteration over a string that is an unparsed collection or comes from a key.
     pub(super) fn check_iterated(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) {
             return self.report(Mistake::Unparsed, value);
@@ -280,7 +282,7 @@ impl Rules {
             return self.check_condition(input);
         }
 
-        // A program may want a document within a text, so even a strict hook only warns.
+        // Only warn about double encoding, even in a strict hook, because a program may expect a document inside a string.
         let is_encoder = matches!(
             name,
             "to_json" | "to_nice_json" | "to_yaml" | "to_nice_yaml"
@@ -299,7 +301,7 @@ impl Rules {
             ("dictsort", _) if find_keyword(arguments, "by").as_str() == Some("value") => {
                 self.check_sorted(list_items(input).filter_map(|key| input.get_item(&key).ok()))
             }
-            // With a text as `start`, `sum` joins texts.
+            // Require numbers unless `start` is a string, in which case `sum` concatenates.
             ("sum", [] | [_]) if find_keyword(arguments, "start").as_str().is_none() => {
                 list_fields(input, attribute()).try_for_each(|item| require_number(&item))
             }
@@ -326,7 +328,7 @@ impl Rules {
         }
     }
 
-    /// Checks the texts among the operands of a filter or a test.
+    /// Reports a string operand where the filter or test `name` expects a collection or a number.
     fn check_operand_types(self, name: &str, input: &Value, arguments: &[Value]) -> Checked {
         let mut operands = std::iter::once(input).chain(arguments);
         if OF_LISTS.contains(&name) {
@@ -344,7 +346,7 @@ impl Rules {
         }
     }
 
-    /// Checks items that are selected by a test and its arguments, or else by their truth.
+    /// Checks each item as the input of `test` (a test's name and arguments), or as a condition if `test` is empty.
     fn check_selection(self, mut items: impl Iterator<Item = Value>, test: &[Value]) -> Checked {
         items.try_for_each(|item| match test {
             [name, arguments @ ..] => {
@@ -355,7 +357,7 @@ impl Rules {
     }
 }
 
-/// Fails for a text, with the remedy. It precedes operations that fail for a text even without `strict`.
+/// Fails for a string, with a hint to convert it. Use it only before operations that reject strings even without `strict`.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
         return Err(Mistake::Arithmetic.to_error(value));
@@ -363,7 +365,7 @@ pub(super) fn require_number(value: &Value) -> Checked {
     Ok(())
 }
 
-/// Returns each operand that is a text, with the other operand.
+/// Returns a `(string, other operand)` pair for each operand that is a string.
 fn pair_texts<'v>(
     left: &'v Value,
     right: &'v Value,
@@ -372,7 +374,7 @@ fn pair_texts<'v>(
     pairs.filter(|(text, _)| text.as_str().is_some())
 }
 
-/// Returns the items that decide the comparison of two lists.
+/// Returns the first pair of differing items, if both values are lists.
 fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> {
     if !is_list(left) || !is_list(right) {
         return None;
@@ -382,7 +384,7 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether the template has put a separator at an end of a text, as in `major + '.'` or `'-1'`.
+/// Returns whether a string that is not from a key starts or ends with a non-digit, as in `major + '.'` or `'-1'`.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();
@@ -395,9 +397,9 @@ pub(super) fn list_items(value: &Value) -> impl Iterator<Item = Value> + use<> {
     items.into_iter().flatten()
 }
 
-/// Returns the field at a path such as `a.b` of each item; without a path, the items.
+/// Returns each item's field at a dotted path such as `a.b`, or the items themselves if there is no path.
 fn list_fields(list: &Value, path: Value) -> impl Iterator<Item = Value> {
-    // Of several paths for `sort`, the first decides.
+    // Use only the first of several comma-separated paths, because it is the primary sort key.
     let paths = path.to_string();
     let first = paths.split(',').next().unwrap_or_default();
     let steps: Vec<Value> = first

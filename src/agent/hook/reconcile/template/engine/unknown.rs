@@ -10,11 +10,11 @@ use super::code::{Code, Names};
 use super::rewrite::remove_spaces;
 use crate::util::user_file::excerpt;
 
-/// A use of a name that does not exist.
+/// A use of a filter, test or function that does not exist.
 pub(super) struct Unknown {
     pub(super) line: usize,
     pub(super) message: String,
-    /// Whether it is in a branch, a loop or a macro, so that the template may render without reaching it.
+    /// Whether the use is in a branch, a loop or a macro, so that the template may render without reaching it.
     pub(super) is_conditional: bool,
 }
 
@@ -25,7 +25,7 @@ enum Kind {
     Function,
 }
 
-/// Returns the unknown names of some code.
+/// Returns the uses of unknown filters, tests and functions in `code`.
 pub(super) fn find(
     engine: &Environment<'_>,
     code: Code<'_, '_>,

@@ -16,22 +16,22 @@ use crate::util::user_file::{self, excerpt};
 use crate::yaml::report::escape_controls;
 use crate::yaml::typed::{Typed, read_variables};
 
-/// The part of a key that stands for the name of the host.
+/// The placeholder in a `vars` key that is replaced by the host's name.
 const HOST: &str = "${host}";
 
-/// The variables by name.
+/// The variables from a hook's `vars` documents, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Vars(BTreeMap<String, Variable>);
 
 #[derive(Debug)]
 struct Variable {
-    /// The key of its document.
+    /// The key of the document that defines the variable.
     key: Arc<str>,
     value: Typed,
 }
 
 impl Vars {
-    /// Reads the documents in `keys`. A later one replaces whole variables of an earlier one.
+    /// Reads the documents in `keys`. A variable in a later document replaces an earlier definition entirely, without merging.
     ///
     /// # Errors
     ///
@@ -103,7 +103,7 @@ impl Vars {
         self.0.contains_key(name)
     }
 
-    /// Returns a mapping of the variables that a template names.
+    /// Returns the template context: a mapping of the variables that are listed in `names`.
     pub(super) fn to_context(&self, names: &BTreeSet<&str>, mode: Mode) -> Value {
         let pairs = names.iter().filter_map(|name| {
             let variable = self.0.get(*name)?;
@@ -118,12 +118,12 @@ impl Vars {
     }
 }
 
-/// Checks the value of a key as a document of `vars`.
+/// Checks that a key's value is a valid `vars` document.
 pub(crate) fn check_vars(key: &str, document: &[u8]) -> Result<(), RenderError> {
     Vars::default().add_document(key, document)
 }
 
-/// The conversion of one variable into a value of MiniJinja.
+/// A converter from one `vars` variable to a MiniJinja value.
 struct Converter<'a> {
     name: &'a str,
     key: &'a Arc<str>,
@@ -178,7 +178,7 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps a collection that has unusable items.
+    /// Wraps a collection in [`Guarded`] if it has unsupported items. Otherwise makes it mutable in Ansible's syntax.
     fn guard<'t>(
         &self,
         collection: Value,
@@ -189,7 +189,7 @@ impl Converter<'_> {
             if let Typed::Unusable { line, reason } = item {
                 unusable.insert(key, self.describe(*line, reason));
             } else {
-                // A later pair overrides a merged one.
+                // Clear an earlier error for this key, because a later pair overrides a pair from a YAML merge.
                 unusable.remove(&key);
             }
         }
@@ -208,11 +208,11 @@ impl Converter<'_> {
     }
 }
 
-/// A collection that fails the rendering when an unusable item is read, even by a step that ignores invalid values.
+/// A collection that fails the rendering when an unsupported item is read, even by a filter that ignores invalid values.
 #[derive(Debug)]
 struct Guarded {
     collection: Value,
-    /// The messages, by key or index.
+    /// The error message for each unsupported item, by key or index.
     unusable: BTreeMap<Value, String>,
 }
 
@@ -231,7 +231,7 @@ impl Object for Guarded {
         findings::update(|findings| {
             findings.unusable.get_or_insert_with(|| message.clone());
         });
-        // Return no invalid value, because MiniJinja panics when it sorts two of them.
+        // Return undefined instead of an invalid value, because MiniJinja panics when it sorts two invalid values.
         Some(Value::UNDEFINED)
     }
 

@@ -1,4 +1,4 @@
-//! The child process: it limits its own memory, and executes the jobs that arrive on the socket that is its stdin.
+//! The child process, which limits its own memory and then executes jobs. The jobs arrive on a socket passed as stdin.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -16,7 +16,7 @@ use super::wire::{self, Reply};
 use crate::agent::hook::reconcile::keys::tree::PageIndex;
 use crate::host::stderr;
 
-/// The only argument of a child. Another release refuses it, and so never misreads a job.
+/// The command-line argument that starts a child. It includes the version, so that another release cannot misread a job.
 pub(super) const ARGUMENT: &str = concat!("--render-templates=", env!("CARGO_PKG_VERSION"));
 
 /// The exit status after a panic.
@@ -25,7 +25,7 @@ pub(super) const PANIC_STATUS: i32 = 101;
 /// The start of the message with which Rust aborts when an allocation fails.
 pub(super) const ALLOCATION_FAILED: &str = "memory allocation";
 
-/// Executes jobs until the parent kills this process, or ends.
+/// Executes jobs until the parent kills this process or exits.
 pub(super) fn run() -> ! {
     or_exit(restrict());
     std::panic::set_hook(Box::new(exit_after_panic));
@@ -38,19 +38,19 @@ pub(super) fn run() -> ! {
         }
     }));
 
-    // The parent never writes to the socket that is our stderr. This read returns when the parent is gone, and with it the time limit.
+    // Exit with the parent, which enforces the time limit. It never writes to our stderr socket, so this read blocks until then.
     let _ = or_exit(to_socket(io::stderr())).read_exact(&mut [0]);
     exit(0)
 }
 
 fn restrict() -> io::Result<()> {
-    // If the host or the unit runs out of memory first, the kernel should kill this process. A chroot may have no /proc.
+    // Make this process the OOM killer's first choice. Ignore an error, because a chroot may have no /proc.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 
-    // Without a name, `ps` would show "exe".
+    // Name the process, because `ps` would otherwise show "exe".
     let _ = prctl::set_name(c"etcdctl-render");
 
-    // A failed allocation aborts. Its core dump would be large, and would contain the values of keys.
+    // Disable core dumps: a failed allocation aborts, and the dump would be large and contain the values of keys.
     prctl::set_dumpable(false)?;
 
     let mut limit = getrlimit(Resource::Data);
@@ -79,7 +79,7 @@ fn serve_job(socket: &Arc<UnixStream>) -> io::Result<()> {
     result.or_else(|error| wire::send(stream, &Reply::Failed(error)))
 }
 
-/// Reports only the place of a panic, because its message may quote the value of a key.
+/// Prints the location of a panic, and exits. The panic message is omitted, because it may quote the value of a key.
 fn exit_after_panic(panic: &PanicHookInfo<'_>) {
     if panic.payload_as_str() == Some("capacity overflow") {
         stderr::line(ALLOCATION_FAILED);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::agent::hook::reconcile::template::engine::RenderError;
 
-/// The CPU time of one template. Elapsed time would fail a healthy template on a busy host.
+/// The CPU time limit per template. A wall-clock limit would fail a healthy template on a busy host.
 pub(super) const CPU_TIME_MAX: Duration = Duration::from_secs(4);
 
-/// The heap and the stack of a child, in bytes.
+/// The limit on a child process's heap and stack together, in bytes.
 pub(super) const MEMORY_BYTES_MAX: u64 = 512 << 20;
 
 /// The reason why a job has no result.
@@ -17,17 +17,17 @@ pub(crate) enum SandboxError {
     /// The engine has refused a template or a `vars` document.
     #[error(transparent)]
     Template(#[from] RenderError),
-    /// The template of this name has ended its process.
+    /// The named template exceeded a limit or crashed the child process.
     #[error("{0}: {1}")]
     Runaway(String, Runaway),
-    /// The host has failed, and not a template, so another try may succeed.
+    /// A failure of the host rather than of a template, so a retry may succeed.
     #[error("the process that renders templates has failed: {0}")]
     Unavailable(#[from] io::Error),
     #[error("the rendering was cancelled")]
     Cancelled,
 }
 
-/// The way in which a template has ended its process.
+/// The limit that a template exceeded, or the crash that it caused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Runaway {
     #[error(
@@ -55,7 +55,7 @@ pub(crate) enum Runaway {
 }
 
 impl SandboxError {
-    /// Returns a few words for a status line, which all users can read; none if the error has no such words.
+    /// Returns a short description that is safe for the world-readable status line, if the error has one.
     pub(crate) fn summary(&self) -> Option<&str> {
         match self {
             Self::Template(error) => error.fail_message.as_deref(),

@@ -1,4 +1,4 @@
-//! The work that the sandbox does for one hook, and the calls of the engine that do it. Pure.
+//! A sandbox job: the templates of one hook, and the engine calls that process them. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ pub(super) const STACK_BYTES: usize = 32 << 20;
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) templates: Vec<JobTemplate>,
-    /// The keys of the `vars` documents, as the hook file has them.
+    /// The keys of the `vars` documents, as written in the hook file.
     pub(crate) vars: Vec<String>,
     pub(crate) host: HostFacts,
     pub(crate) order_verdicts: OrderVerdicts,
     pub(crate) task: Task,
 }
 
-/// The work for each template of a job. The checks need no keys, and give empty texts.
+/// The operation to perform on each template of a job. The checks read no keys, and produce empty output.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) enum Task {
     #[default]
@@ -39,18 +39,18 @@ pub(crate) enum Task {
 /// One template of a job.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JobTemplate {
-    /// The name for messages.
+    /// The template's name in errors and warnings.
     pub(crate) name: String,
     pub(crate) text: String,
     pub(crate) options: Options,
-    /// The variables for `env()`.
+    /// The environment variables that the template can read with `env()`.
     pub(crate) environment: BTreeMap<String, String>,
 }
 
 /// The result of a job.
 #[derive(Debug, Default)]
 pub(crate) struct Rendering {
-    /// The text of each template, in the order of the hook file.
+    /// The rendered text of each template, in the order of the hook file.
     pub(crate) texts: Vec<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) order_verdicts: OrderVerdicts,
@@ -104,7 +104,7 @@ impl Job {
 }
 
 impl Rendering {
-    /// Adds the output of the next template. Files that share a template also share its warnings.
+    /// Adds the output of the next template. Skips duplicate warnings, which arise when several files share a template.
     pub(super) fn push(&mut self, output: Output) {
         self.texts.push(output.text);
         self.order_verdicts.extend(output.order_verdicts);

@@ -1,4 +1,4 @@
-//! Runs the template engine in child processes, so that a runaway template fails alone.
+//! Runs the template engine in child processes, so that a runaway template cannot affect other hooks.
 //!
 //! A `job` has the templates of one hook. The `worker` sends it over the `wire` to a `child`, which is this executable.
 //! `failure` has the limits. A child lives only while jobs run or wait, so an idle host has none.
@@ -28,17 +28,17 @@ pub(crate) use job::{Job, JobTemplate, Rendering, Task};
 /// The CPU time after which a job counts as slow.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
 
-/// The steps of the engine that a template may take without a child process.
+/// Maximum number of engine instructions per template when it runs on a thread instead of in a child process.
 const FUEL_ON_THREAD: u64 = 20_000_000;
 
-/// The slots of running jobs, which bound their memory. Slow jobs have their own, so that they cannot hold up the others.
+/// The limits on concurrent jobs, which bound memory use. Slow jobs have separate slots, so that they cannot block quick jobs.
 static QUICK_SLOTS: Semaphore = Semaphore::const_new(2);
 static SLOW_SLOTS: Semaphore = Semaphore::const_new(2);
 
 /// Whether this executable can be started as a child.
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
-/// The workers between two jobs. All jobs that run or wait share one pool, which ends with the last of them.
+/// A pool of idle workers. All running and waiting jobs share one pool, which is dropped with the last job.
 #[derive(Default)]
 struct Pool(Mutex<Vec<Worker>>);
 
@@ -65,7 +65,7 @@ pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, Sandbox
 
     let job = Arc::new(job);
     match run_in_slot(&job, tree, false).await {
-        // The job has become slow while all slow slots were taken.
+        // Restart the job once a slow slot is free: it was cancelled because it became slow while all of them were taken.
         Err(SandboxError::Cancelled) => run_in_slot(&job, tree, true).await,
         result => result,
     }
@@ -97,7 +97,7 @@ async fn run_in_slot(
 
         drop(slot);
 
-        // The caller may have cancelled the job. It need not wait for the end of the child.
+        // Reply before dropping the pool, so that the caller does not wait for the child's exit. The caller may be gone.
         let _ = sender.send(result);
         drop(pool);
     });
@@ -105,7 +105,7 @@ async fn run_in_slot(
 }
 
 impl Pool {
-    /// Returns the pool of the other jobs, or a new one if there are none.
+    /// Returns the shared pool, creating it if no other job holds it.
     fn join() -> Arc<Self> {
         static SHARED: Mutex<Weak<Pool>> = Mutex::new(Weak::new());
 
@@ -139,7 +139,7 @@ impl Pool {
     fn take_worker(&self) -> io::Result<Worker> {
         let idle = lock(&self.0).pop();
 
-        // The kernel may have killed an idle child, for which the next template must not be blamed.
+        // Check the idle child again, so that the next template is not blamed if the kernel has killed it meanwhile.
         if let Some(mut worker) = idle
             && worker.is_reusable()
         {

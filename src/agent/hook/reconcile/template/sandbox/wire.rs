@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent::hook::reconcile::template::engine::{OrderVerdicts, RenderError};
 
-/// A message of the child.
+/// A message from the child process to its parent.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// The child waits for a frame with this page of the keys.
+    /// A request for the page of keys with this number. The parent responds with one frame.
     NeedsPage(usize),
     /// The next frame is the text of the current template.
     Rendered {
@@ -22,12 +22,12 @@ pub(super) enum Reply {
     Failed(RenderError),
 }
 
-/// Writes a frame with JSON.
+/// Serializes a message as JSON, and writes it as one frame.
 pub(super) fn send(stream: impl Write, message: &impl Serialize) -> io::Result<()> {
     write_frame(stream, &serde_json::to_vec(message)?)
 }
 
-/// Reads a frame with JSON.
+/// Reads one frame, and parses it as JSON.
 pub(super) fn receive<T: DeserializeOwned>(stream: impl Read) -> io::Result<T> {
     Ok(serde_json::from_slice(&read_frame(stream)?)?)
 }

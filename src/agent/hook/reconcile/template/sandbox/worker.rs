@@ -1,4 +1,4 @@
-//! The parent's side of a child process: it starts the child, serves its keys, limits its time, and explains its end.
+//! The parent's side of a child process: starting it, sending it keys, limiting its time, and diagnosing its exit.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
@@ -19,20 +19,20 @@ use super::wire::{self, Reply};
 use crate::agent::hook::reconcile::keys::tree::{Pages, Tree};
 use crate::agent::hook::reconcile::template::engine::Output;
 
-/// The running executable, also after an upgrade has replaced or removed its file.
+/// The path of the running executable, which stays valid after an upgrade has replaced or removed the file.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
-/// One heap that grows in huge pages. A child starts with fresh memory, whose page faults would be much of its cost.
+/// glibc settings for a single heap that grows in huge pages. Page faults would otherwise be much of a new child's cost.
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1:\
     glibc.malloc.top_pad=0x400000:glibc.malloc.mmap_threshold=0x400000";
 
-/// The interval at which the limits of a silent child are checked.
+/// The interval at which a child's time limits are checked while waiting on its socket.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The elapsed time of one template after which its child is given up, because it is stopped or gets almost no CPU.
+/// The wall-clock limit per template. It catches a child that is stopped or gets almost no CPU.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// The CPU time up to which a child gets another job. It bounds the memory that earlier jobs can have left behind.
+/// The total CPU time below which a child is reused. It bounds the memory that earlier jobs can have leaked.
 const REUSE_CPU_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A child process, which is killed when this is dropped.
@@ -42,14 +42,15 @@ pub(super) struct Worker {
     stderr: UnixStream,
 }
 
-/// The socket of a worker during a job. Each read and write checks the limits, and fails with a [`SandboxError`] inside.
+/// A worker's socket that checks the job's limits on each read and write. A violation is an I/O error wrapping [`SandboxError`].
 struct Supervised<'w> {
     worker: &'w Worker,
     may_continue: &'w mut dyn FnMut(Duration) -> bool,
     /// The name of the current template.
     name: &'w str,
-    /// The time, and the child's CPU time, at which that template began.
+    /// The time at which the current template started rendering.
     began: Instant,
+    /// The CPU time that the child had used before the current template.
     cpu_before: Duration,
 }
 
@@ -61,7 +62,7 @@ impl Worker {
         socket.set_write_timeout(Some(CHECK_INTERVAL))?;
         stderr.set_nonblocking(true)?;
 
-        // A chroot may have no /proc.
+        // Fall back to argv[0], because a chroot may have no /proc.
         let program = if Path::new(OWN_EXECUTABLE).exists() {
             OWN_EXECUTABLE.into()
         } else {
@@ -132,7 +133,7 @@ impl Worker {
         Ok(clock_getcpuclockid(pid)?.now()?.into())
     }
 
-    /// Returns the cause of an error of the socket while the template `name` was rendered.
+    /// Diagnoses a socket error during the template `name`. If the child has died, its exit status and stderr give the cause.
     fn explain(&mut self, name: &str, error: io::Error) -> SandboxError {
         let error = match error.downcast::<SandboxError>() {
             Ok(known) => return known,
@@ -146,7 +147,7 @@ impl Worker {
             return error.into();
         }
 
-        // The status is lost if this process has inherited an ignored SIGCHLD.
+        // Tolerate a failed wait, because the exit status is lost if this process inherited an ignored SIGCHLD.
         let status = self.child.wait().unwrap_or_default();
         let mut message = String::new();
         let _ = self.stderr.read_to_string(&mut message);
@@ -174,14 +175,14 @@ impl Worker {
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        // Both fail only if the child is gone already.
+        // Ignore errors, which only mean that the child is already gone.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
 impl Supervised<'_> {
-    /// Serves pages until the child has rendered the current template.
+    /// Waits for the output of the current template, and meanwhile sends the pages of keys that the child requests.
     fn receive_output(&mut self, pages: &Pages<'_>) -> io::Result<Output> {
         loop {
             match wire::receive(&mut *self)? {

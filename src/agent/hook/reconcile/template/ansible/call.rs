@@ -9,7 +9,7 @@ use crate::agent::hook::reconcile::template::text::invalid;
 /// The implementation of a filter, a test or a method.
 pub(super) type Function = fn(&mut Call) -> Result<Value, Error>;
 
-/// Functions by name.
+/// A table of filters or tests: each name with its implementation.
 pub(super) type Table = &'static [(&'static str, Function)];
 
 /// The operands of a [`Function`].
@@ -17,7 +17,7 @@ pub(super) struct Call<'a, 'template, 'engine> {
     pub(super) state: &'a mut State<'template, 'engine>,
     pub(super) name: &'a str,
     pub(super) input: &'a Value,
-    /// The positional arguments, followed by one value with the named ones.
+    /// The positional arguments, followed by one value that holds all keyword arguments, if there are any.
     pub(super) arguments: &'a [Value],
 }
 
@@ -41,7 +41,7 @@ impl<'a> Call<'a, '_, '_> {
         Ok(bound)
     }
 
-    /// Assigns only the named arguments, for a function with any number of positional ones.
+    /// Binds only the keyword arguments, for a function that takes any number of positional arguments.
     pub(super) fn bind_named<const N: usize>(
         &self,
         names: [&'static str; N],
@@ -70,7 +70,7 @@ impl<'a> Call<'a, '_, '_> {
     pub(super) fn positional(&self) -> &'a [Value] {
         match self.arguments {
             [positional @ .., last] if last.is_kwargs() => positional,
-            all => all,
+            positional => positional,
         }
     }
 
@@ -91,13 +91,13 @@ impl<'a> Call<'a, '_, '_> {
         python::list_items(self.input)
     }
 
-    /// Applies a function without arguments to the input as text.
+    /// Converts the input to a string, and applies `convert` to it. Fails if the call has arguments.
     pub(super) fn convert<T: Into<Value>>(&self, convert: fn(&str) -> T) -> Result<Value, Error> {
         self.bind([])?;
         Ok(convert(&self.to_text()?).into())
     }
 
-    /// Returns a text whose line breaks may be printed.
+    /// Converts a string to a value that may be printed even if it contains line breaks.
     pub(super) fn allow_line_breaks(&self, text: String) -> Value {
         if is_markup_mode(self.state) {
             return text.into();
@@ -105,13 +105,13 @@ impl<'a> Call<'a, '_, '_> {
         Value::from_safe_string(text)
     }
 
-    /// Returns an error whose subject is the function.
+    /// Returns an error whose message is the function's name followed by `predicate`.
     pub(super) fn error(&self, predicate: &str) -> Error {
         invalid(format!("`{}` {predicate}", self.name))
     }
 }
 
-/// Returns whether line breaks are unchecked. A safe text is then HTML, as in Jinja, and not a text that may have several lines.
+/// Returns whether a "safe" string means HTML markup, as in Jinja. Otherwise it means that line breaks may be printed.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }
@@ -167,7 +167,7 @@ impl Argument {
         Ok(usize::try_from(self.integer_or(default)?).unwrap_or(0))
     }
 
-    /// Returns an upper bound, for which a negative or absent number means none.
+    /// Returns the argument as an upper limit. A negative or absent value means unlimited.
     pub(super) fn limit(&self) -> Result<usize, Error> {
         Ok(usize::try_from(self.integer_or(-1)?).unwrap_or(usize::MAX))
     }

@@ -1,4 +1,4 @@
-//! Tests, and the filters that choose between values.
+//! Jinja tests (`value is ...`), and the filters that choose between values.
 
 use minijinja::value::Value;
 use minijinja::{Error, tests};
@@ -7,17 +7,17 @@ use super::call::{Call, Table};
 use super::python::{compare, contains, list_items, require_defined, type_name};
 use super::{numbers, regex, version};
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("mandatory", |call| require_defined(call.input.clone())),
     ("ternary", ternary),
     ("type_debug", |call| Ok(type_name(call.input).into())),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[("d", default), ("default", default)];
 
-/// Tests of every syntax.
+/// The Jinja tests that are available in both template syntaxes.
 pub(super) const COMMON_TESTS: Table = &[
     ("abs", |call| Ok(call.text()?.starts_with('/').into())),
     ("all", |call| {
@@ -40,7 +40,7 @@ pub(super) const COMMON_TESTS: Table = &[
     ("version_compare", version::compare),
 ];
 
-/// Tests that differ in Ansible's syntax, if only by failing for an undefined value.
+/// The Jinja tests that `syntax: ansible` replaces. Some differ only in failing for an undefined value.
 #[rustfmt::skip]
 pub(super) const EXACT_TESTS: Table = &[
     ("boolean", |call| has_type(call, &["bool"])),
@@ -106,7 +106,7 @@ fn is_truthy(call: &Call) -> Result<bool, Error> {
     Ok(call.input.is_true() && !means_false)
 }
 
-/// Applies a relation to the input and the only argument.
+/// Evaluates a binary predicate on the call's input and its single argument.
 fn relate(
     call: &Call,
     relation: fn(&Value, &Value) -> Result<bool, Error>,

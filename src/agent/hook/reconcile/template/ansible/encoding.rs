@@ -11,7 +11,7 @@ use super::python::Date;
 use crate::agent::hook::reconcile::template::text::invalid;
 use crate::yaml::typed::{Typed, read_value};
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("checksum", |call| hash_with(call, "sha1")),
     ("from_json", from_json),
@@ -22,7 +22,7 @@ pub(super) const COMMON: Table = &[
     ("to_uuid", |call| call.convert(to_uuid)),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("b64decode", decode_base64),
     ("b64encode", |call| {
@@ -30,7 +30,7 @@ pub(super) const EXACT: Table = &[
     }),
 ];
 
-/// Ansible's namespace of UUIDs.
+/// The namespace in which Ansible's `to_uuid` creates its version 5 UUIDs.
 const UUID_NAMESPACE: u128 = 0x361e6d51_faec_444a_9079_341386da8e2e;
 
 fn hash(call: &mut Call) -> Result<Value, Error> {

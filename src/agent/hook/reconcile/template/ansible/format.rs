@@ -47,7 +47,7 @@ pub(super) fn with_percent(template: &str, arguments: &[Value]) -> Result<Value,
 
 fn format_percent_field(flags: &str, conversion: &str, value: Value) -> Result<String, Error> {
     let (conversion, value) = match conversion {
-        // It could make a line break from the number in a key.
+        // Reject `%c`, because it could turn a number from a key into a line break.
         "c" => return Err(invalid("the format `%c` is not supported")),
         "s" => ("s", python::to_text(&value)?.into()),
         "r" => ("s", python::to_literal(&value)?.into()),

@@ -11,14 +11,14 @@ use crate::agent::hook::reconcile::template::text::{
     check_complete, check_size, invalid, keywords,
 };
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("to_json", |call| write_exact(call, Defaults::COMPACT)),
     ("to_nice_json", |call| write_exact(call, Defaults::NICE)),
     ("tojson", write_for_html),
 ];
 
-/// The defaults of a filter's arguments.
+/// The default `indent` and `sort_keys` of a JSON filter.
 #[derive(Clone, Copy)]
 pub(super) struct Defaults {
     indent: Option<u8>,
@@ -49,7 +49,7 @@ struct Writer {
     is_sorted: bool,
 }
 
-/// Returns a value as JSON, in the default syntax.
+/// Implements `to_json` and `to_nice_json` for the default template syntax.
 pub(super) fn write_native(
     input: &Value,
     arguments: &[Value],
@@ -66,7 +66,7 @@ fn write_exact(call: &mut Call, mut defaults: Defaults) -> Result<Value, Error> 
         defaults.indent = None;
     }
 
-    // Ansible's `to_nice_json` ignores its argument `separators`.
+    // Ignore the `separators` argument of `to_nice_json`, as Ansible does.
     let separators = if call.name == "to_nice_json" {
         Value::from_iter([",", ": "])
     } else {
@@ -102,6 +102,7 @@ fn write(input: &Value, options: &Kwargs, defaults: Defaults) -> Result<String, 
         .ok()
         .filter(|[comma, colon]| comma.trim_matches(' ') == "," && colon.trim_matches(' ') == ":")
         .ok_or_else(|| invalid("separators must be a comma and a colon, as in (',', ': ')"))?;
+
     let is_ascii = options
         .get::<Option<Value>>("ensure_ascii")?
         .is_none_or(|flag| flag.is_true());
@@ -122,7 +123,7 @@ fn write(input: &Value, options: &Kwargs, defaults: Defaults) -> Result<String, 
     Ok(writer.out)
 }
 
-/// Returns a string on one line, which is valid JSON and YAML.
+/// Quotes a string as a single-line literal that is valid in both JSON and YAML.
 pub(super) fn quote(text: &str) -> Result<String, Error> {
     let json = serde_json::to_string(text).map_err(invalid)?;
     check_size(json.len())?;
@@ -159,6 +160,7 @@ impl Writer {
             }
             self.write(item, depth + 1)?;
         }
+
         if !items.is_empty() {
             self.break_line(depth);
         }
@@ -190,7 +192,7 @@ impl Writer {
 /// An item of a list, or of a mapping with its key.
 type Item = (Option<Value>, Value);
 
-/// Returns the brackets and the items of a collection. A mapping without a written order is always sorted.
+/// Returns the brackets and the items of a collection. A mapping is sorted if `is_sorted`, or if it has no insertion order.
 pub(super) fn list_items(value: &Value, is_sorted: bool) -> Result<([char; 2], Vec<Item>), Error> {
     let items = value.try_iter()?;
     if value.kind() != ValueKind::Map {
@@ -213,6 +215,7 @@ pub(super) fn format_literal(value: &Value) -> Result<String, Error> {
     if value.kind() == ValueKind::Bool || value.is_integer() {
         return Ok(value.to_string().to_lowercase());
     }
+
     let number = f64::try_from(value.clone())?;
     if !number.is_finite() {
         return Err(invalid("a number is not finite"));

@@ -15,7 +15,7 @@ use super::mutable::{find_identity, to_mutable};
 use super::python::{self, is_collection, is_mapping};
 use crate::agent::hook::reconcile::template::text::{check_complete, check_size, invalid};
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("to_nice_yaml", |call| dump(call, 4, false.into())),
     ("to_yaml", |call| dump(call, 2, Value::from(()))),
@@ -24,7 +24,7 @@ pub(super) const EXACT: Table = &[
 /// The longest key that libyaml writes before a colon.
 const KEY_BYTES_MAX: usize = 128;
 
-/// The words that PyYAML does not read as a text.
+/// The words that need quotes, because PyYAML would not read them as strings.
 #[rustfmt::skip]
 const KEYWORDS: &[&str] = &[
     "", "~", "null", "Null", "NULL", "<<", "=", "yes", "Yes", "YES", "no", "No", "NO", "true", "True", "TRUE", "false", "False", "FALSE",
@@ -92,14 +92,14 @@ fn dump(call: &mut Call, default_indent: i64, default_flow: Value) -> Result<Val
 
 struct Emitter {
     out: String,
-    /// The identities of the collections in `out`.
+    /// The identities of the collections written so far, to detect a collection that occurs twice.
     written: BTreeSet<usize>,
     column: usize,
     /// The indentation of one level.
     step: usize,
     /// The column after which a line is folded.
     width: usize,
-    /// Whether collections are in brackets; by default, those of scalars are.
+    /// Whether collections use flow style (brackets). With `None`, only collections of scalars do.
     flow: Option<bool>,
     is_sorted: bool,
     /// Whether the next word must be separated from the previous one.
@@ -108,16 +108,16 @@ struct Emitter {
     is_in_margin: bool,
 }
 
-/// The surroundings of a value.
+/// The context in which a YAML value is written.
 #[derive(Clone, Copy, Default)]
 struct Place {
-    /// The indentation of its collection; `None` at the top.
+    /// The indentation of the enclosing collection, or `None` at the top level.
     indent: Option<usize>,
     is_in_brackets: bool,
     is_key: bool,
 }
 
-/// The style of a text.
+/// The quoting style of a YAML string.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Quotes {
     None,
@@ -165,7 +165,7 @@ impl Emitter {
 
         let indent = match place.indent {
             None => 0,
-            // A list is not indented below a key.
+            // Do not indent a list below a mapping key, to match libyaml.
             Some(outer) if !is_mapping(value) && !self.is_in_margin => outer,
             Some(outer) => outer + self.step,
         };
@@ -192,7 +192,7 @@ impl Emitter {
             return Ok(value.try_iter()?.map(|item| (None, item)).collect());
         }
 
-        // Keys of different types keep their order.
+        // Fall back to the original order if the keys cannot be compared, as PyYAML does.
         let mut pairs = python::list_pairs(value)?;
         if self.is_sorted && python::sort_pairs(&mut pairs, false).is_err() {
             pairs = python::list_pairs(value)?;
@@ -283,7 +283,7 @@ impl Emitter {
                 }
                 (Quotes::Double, _) => self.write(&escape(letter)),
                 (Quotes::Single, '\'') => self.write("''"),
-                // A reader drops the first of several line breaks, so a run gets one more.
+                // Add one line break to each run, because a YAML parser drops the first.
                 (Quotes::Single, '\n') => {
                     self.write("\n");
                     if !after.starts_with('\n') {
@@ -311,7 +311,7 @@ impl Emitter {
         self.is_in_margin = false;
     }
 
-    /// Moves to a column, on a new line unless this one is still in its margin.
+    /// Pads with spaces up to `column`. Starts a new line first, unless the current line has only indentation and list dashes.
     fn indent_to(&mut self, column: usize) {
         if !self.is_in_margin {
             self.out.push('\n');

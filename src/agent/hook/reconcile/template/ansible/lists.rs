@@ -11,7 +11,7 @@ use super::numbers;
 use super::python::{self, is_list, iterate, list_items, require_defined, sort_pairs, to_tuple};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth, check_size};
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("difference", |call| {
         combine_sets(call, |left, right| left - right)
@@ -30,7 +30,7 @@ pub(super) const COMMON: Table = &[
     ("zip_longest", zip),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("count", length),
     ("first", |call| {
@@ -59,7 +59,7 @@ pub(super) const EXACT: Table = &[
 
 type Set = IndexSet<Value>;
 
-/// Keeps the order of the operands. Ansible's order changes from run to run, which here would restart a service each time.
+/// Applies a set operation, keeping the input order. Ansible's order varies between runs, which would cause needless restarts.
 fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, Error> {
     let [other] = call.bind(["b"])?;
     let mut seen = Vec::new();
@@ -75,7 +75,8 @@ fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, 
     Ok(operation(&left, &right).into_iter().collect())
 }
 
-/// Replaces a collection by the first equal one, because MiniJinja's hash of a mapping depends on its order.
+/// Returns the first collection in `seen` that equals `item`, or else `item`. This makes equal mappings hash equally,
+/// although MiniJinja's hash depends on their key order.
 fn intern(item: Value, seen: &mut Vec<Value>) -> Value {
     if !python::is_collection(&item) {
         return item;
@@ -199,7 +200,7 @@ pub(super) fn to_sort_key(value: Value, is_case_sensitive: &Argument) -> Result<
     }
 }
 
-/// Returns each item after its sort key, for the filters that take `case_sensitive` and `attribute`.
+/// Returns `(sort key, item)` pairs, for the filters that take `case_sensitive` and `attribute`.
 fn list_keyed_items(call: &Call) -> Result<Vec<(Value, Value)>, Error> {
     let [is_case_sensitive, path] = call.bind(["case_sensitive", "attribute"])?;
     let with_key = |item| {
@@ -225,7 +226,7 @@ fn find_extreme(call: &mut Call) -> Result<Value, Error> {
 fn unique(call: &mut Call) -> Result<Value, Error> {
     let mut pairs = list_keyed_items(call)?;
 
-    // Python cannot hash lists and mappings, so Ansible then compares the items as they are.
+    // Compare whole items if a key is a list or a mapping, as Ansible does because Python cannot hash those.
     let is_hashable = pairs
         .iter()
         .all(|(key, _)| key.is_tuple() || !python::is_collection(key));
@@ -261,7 +262,7 @@ fn sort(call: &mut Call) -> Result<Value, Error> {
     Ok(pairs.into_iter().map(|(_, item)| item).collect())
 }
 
-/// An item of `groupby`: a pair whose values also have names.
+/// A group from `groupby`: a pair whose elements are also accessible as `grouper` and `list`.
 #[derive(Debug)]
 struct Group([Value; 2]);
 
@@ -339,7 +340,7 @@ fn sum(call: &mut Call) -> Result<Value, Error> {
     call.items()?.iter().try_fold(start.or(0), add)
 }
 
-/// Returns the input of `map` or `select`, for which any false value is an empty list.
+/// Returns the input items of `map` or `select`. A falsy input counts as an empty list.
 fn list_candidates(call: &Call) -> Result<Vec<Value>, Error> {
     if !call.input.is_true() {
         return Ok(Vec::new());

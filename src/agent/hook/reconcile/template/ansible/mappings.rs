@@ -11,7 +11,7 @@ use super::python::{
 };
 use crate::agent::hook::reconcile::template::text::{check_depth, invalid};
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("combine", combine),
     ("dict2items", to_items),
@@ -19,7 +19,7 @@ pub(super) const COMMON: Table = &[
     ("items2dict", from_items),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("attr", |call| {
         Err(call.error("is not supported; write `value[name]`"))
@@ -147,7 +147,7 @@ fn sort(call: &mut Call) -> Result<Value, Error> {
     Ok(pairs.into_iter().map(|(_, pair)| pair).collect())
 }
 
-/// Sorts the keys of written mappings at every depth, as Jinja's `tojson` and `pprint` do. The caller bounds the depth.
+/// Sorts literal and parsed mappings by key, recursively, as Jinja's `tojson` and `pprint` do. The caller bounds the depth.
 pub(crate) fn sort_keys(value: &Value) -> Value {
     if has_written_order(value) {
         let mut pairs = list_pairs(value).unwrap_or_default();

@@ -98,7 +98,7 @@ pub(super) fn split(call: &mut Call) -> Result<Value, Error> {
     Ok(parts.into_iter().collect())
 }
 
-/// Returns the words in the order in which they are found.
+/// Splits at whitespace into at most `parts_max` parts. With `is_from_right`, the last word comes first.
 fn split_words(mut rest: &str, parts_max: usize, is_from_right: bool) -> Vec<&str> {
     let mut words = Vec::new();
     loop {
@@ -159,7 +159,7 @@ pub(super) fn pad(call: &mut Call) -> Result<Value, Error> {
     let left = match call.name {
         "ljust" => 0,
         "rjust" => margin,
-        // An odd space goes to the left if the width is odd.
+        // Put the extra fill character on the left only if the width is odd, as Python does.
         "center" => margin / 2 + (margin & width & 1),
         _ => {
             let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));

@@ -1,10 +1,10 @@
-//! Ansible's filters and tests, and `syntax: ansible`. Pure.
+//! Ansible's filters and tests, and `syntax: ansible`. This module does no I/O.
 //!
-//! In that syntax, a template gives the bytes of ansible-core 2.19, or an error. `source` applies the whitespace rules, `operators`
-//! adapts the bytecode, `output` prints values, and `python`, `mutable` and `methods` give them Python's behavior.
+//! With that syntax, a template renders exactly as in ansible-core 2.19, or fails. `source` applies the whitespace rules,
+//! `operators` adapts the bytecode, `output` prints values, and `python`, `mutable` and `methods` imitate Python.
 //!
-//! Each module of filters has up to two tables. `COMMON` is for every syntax. `EXACT` replaces filters that the default syntax
-//! also has, and whose results there must not change.
+//! Each filter module has up to two tables. `COMMON` is available in both syntaxes. `EXACT` has Ansible-compatible
+//! replacements for filters of the default syntax, whose existing results must not change.
 
 mod call;
 mod conditions;
@@ -73,14 +73,14 @@ const EXACT_FILTERS: &[Table] = &[
     strings::EXACT,
 ];
 
-/// Adds the filters and tests that every syntax has.
+/// Registers the filters and tests that are available in both template syntaxes.
 pub(crate) fn add(engine: &mut Environment<'static>) {
     native::add(engine);
     add_filters(engine, "", COMMON_FILTERS);
     add_tests(engine, "", conditions::COMMON_TESTS);
 }
 
-/// Changes an environment with all filters into one for `syntax: ansible`.
+/// Configures an environment for `syntax: ansible`. The default filters must already be registered.
 pub(crate) fn configure(engine: &mut Environment<'static>) {
     for prefix in ["", CHECKED, BUILTIN] {
         add_filters(engine, prefix, EXACT_FILTERS);
@@ -118,7 +118,7 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // The result of `x if false` acts as an empty text, but is none.
+            // Make `is string` false for the undefined result of `x if false`, which `invoke` turns into an empty string.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)
@@ -140,11 +140,12 @@ fn invoke(
             ("d" | "default" | "mandatory" | "type_debug", _) | ("ternary", 1..)
         );
         match check_defined(state, operand) {
-            // This is the result of `x if false`.
+            // Treat the undefined result of `x if false` as an empty string, as Ansible does.
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // Pass it on, as for `port | int | default(80)`, but only if no condition can take it for false.
+            // Propagate undefined, so that `port | int | default(80)` works. Only strict mode keeps `if` from
+            // reading it as false.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

@@ -17,7 +17,7 @@ pub(super) type Pairs = IndexMap<Value, Value>;
 #[derive(Debug)]
 struct Mutable<T> {
     content: Mutex<T>,
-    /// Whether it is a literal of the template. Ansible copies those when it passes them to or from a call, and shares all others.
+    /// Whether the collection is a template literal. Ansible copies literals passed to or from a call, and shares other values.
     is_literal: bool,
 }
 
@@ -70,7 +70,7 @@ impl Iterator for Cursor {
 
 impl Object for Mapping {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        // Hashing this mapping as its own key would take the lock twice.
+        // Reject collections as keys before locking, because using this mapping as its own key would deadlock.
         if !is_hashable(key) {
             return None;
         }
@@ -95,12 +95,12 @@ fn is_hashable(key: &Value) -> bool {
     !is_collection(key)
 }
 
-/// Prepares a variable, an argument or a result, so that its lists and mappings are mutable and shared from now on.
+/// Converts the lists and mappings in a value to mutable collections that are shared by reference, as in Python.
 pub(crate) fn to_mutable(value: &Value) -> Value {
     convert(value, false)
 }
 
-/// Prepares a literal of the template.
+/// Converts the lists and mappings in a template literal to mutable collections that are copied when passed to a call.
 pub(super) fn from_literal(value: &Value) -> Value {
     convert(value, true)
 }
@@ -162,13 +162,13 @@ pub(super) fn find_identity(value: &Value) -> Option<usize> {
         .map(|mapping| std::ptr::from_ref(mapping).addr()))
 }
 
-/// Returns whether a mapping has the order of its document or literal. The fields of a key, for example, do not.
+/// Returns whether a value is a mapping that keeps its insertion order, unlike an object such as an entry from `ls`.
 pub(super) fn has_written_order(value: &Value) -> bool {
     value.downcast_object_ref::<Pairs>().is_some()
         || value.downcast_object_ref::<Mapping>().is_some()
 }
 
-/// Calls a method that changes its list or mapping.
+/// Calls a mutating method, such as `append` or `update`, on a list or mapping.
 pub(super) fn change(call: &mut Call) -> Result<Value, Error> {
     for argument in call.arguments {
         check_no_cycle(call.input, argument, 0)?;

@@ -1,4 +1,4 @@
-//! The filters of Ansible that the default syntax has in a stricter form, since its values are mostly the text of keys.
+//! Stricter variants of some Ansible filters for the default syntax, in which most values are strings read from keys.
 
 use minijinja::value::{Rest, Value, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
@@ -11,7 +11,7 @@ use crate::agent::hook::reconcile::template::text::{as_text, check_complete, inv
 /// A filter, which gets its input and its other arguments.
 type Filter = fn(&mut State, &Value, &[Value]) -> Result<Value, Error>;
 
-/// Adds the filters of this module.
+/// Registers the default syntax's `bool`, `quote`, `regex_replace`, and JSON and YAML encoders.
 pub(super) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("bool", to_bool);
     engine.add_filter("quote", quote);
@@ -34,7 +34,7 @@ pub(super) fn add(engine: &mut Environment<'static>) {
         engine.add_filter(
             name,
             move |state: &mut State, input: Value, rest: Rest<ValueOrKwargs>| {
-                // This also bounds the depth to which the writers recurse.
+                // Reject undefined and too deeply nested values first, because the encoders recurse without a limit.
                 check_complete(state, &input, 0)?;
                 filter(state, &input, &rest.into_values())
             },

@@ -7,7 +7,7 @@ use super::call::{Call, Table};
 use super::python::{self, is_float, is_number, to_float};
 use crate::agent::hook::reconcile::template::text::invalid;
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("human_readable", to_human_size),
     ("human_to_bytes", from_human_size),
@@ -16,7 +16,7 @@ pub(super) const COMMON: Table = &[
     ("root", root),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("bool", convert_to_bool),
     ("filesizeformat", format_file_size),
@@ -111,13 +111,13 @@ fn round(call: &mut Call) -> Result<Value, Error> {
     let precision = i8::try_from(precision.or(0))?;
     let scale = 10_f64.powi(precision.into());
 
-    // Adding zero removes the sign of -0.0.
+    // Add 0.0 after `ceil` and `floor` to turn -0.0 into 0.0, as in Jinja.
     let rounded = match method.text_or("common")? {
         "ceil" => return Ok(((number * scale).ceil() / scale + 0.0).into()),
         "floor" => return Ok(((number * scale).floor() / scale + 0.0).into()),
         "common" => match usize::try_from(precision) {
             Ok(_) if call.input.is_integer() => return Ok(call.input.clone()),
-            // Formatting rounds the exact value, which scaling would change.
+            // Round by formatting, because multiplying by the scale would add a floating-point error.
             Ok(digits) => format!("{number:.digits$}").parse().map_err(invalid)?,
             Err(_) => {
                 let step = 10_f64.powi(-i32::from(precision));

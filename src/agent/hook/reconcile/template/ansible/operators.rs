@@ -1,4 +1,4 @@
-//! Python's rules for operators and literals, as steps that are inserted into MiniJinja's bytecode.
+//! Python's semantics for operators and literals, implemented as internal filters inserted into MiniJinja's bytecode.
 
 use minijinja::machinery::Instruction;
 use minijinja::value::{Kwargs, Object, Rest, Value, ValueKind, ValueOrKwargs};
@@ -14,7 +14,7 @@ use crate::agent::hook::reconcile::template::text::{OPERAND, check_defined, inva
 /// The slot of a filter whose lookup MiniJinja does not cache.
 const UNCACHED: u8 = u8::MAX;
 
-/// Python finds these methods before a key of the same name.
+/// Python's dict methods, which shadow a key of the same name in `mapping.name`.
 const MAPPING_METHODS: [&str; 9] = [
     "clear",
     "copy",
@@ -27,7 +27,7 @@ const MAPPING_METHODS: [&str; 9] = [
     "values",
 ];
 
-/// Methods by which templates recognize a text or a list, as in `value.split is defined`.
+/// Method names that templates use to detect a string or a list, as in `value.split is defined`.
 const TEXT_METHODS: [&str; 9] = [
     "count",
     "format",
@@ -41,9 +41,9 @@ const TEXT_METHODS: [&str; 9] = [
 ];
 const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
-/// Adds the steps that [`translate`] inserts.
+/// Registers the internal filters that [`translate`] inserts calls to.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // In `a * b ~ c`, this filter gets only `b`, so it must convert nothing.
+    // Make this filter a no-op, because in `a * b ~ c` it receives only `b`, which must stay a number.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -87,7 +87,7 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
         }
         I::PushLoop(_) => vec![step("__iterable", 1), instruction],
 
-        // These steps return their operands in reverse order, which `UnpackList` restores.
+        // Put the checked operands back on the stack. The filters return them reversed, because `UnpackList` reverses them.
         I::Add => vec![
             step("__summands", 2),
             I::UnpackList(2),
@@ -135,7 +135,7 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
     }
 }
 
-/// An undefined argument on its way into a macro. MiniJinja would replace it by the parameter's default, and Jinja does not.
+/// A wrapper for an undefined macro argument. Without it, MiniJinja would substitute the parameter's default, unlike Jinja.
 #[derive(Debug)]
 struct UndefinedArgument(Value);
 
@@ -171,7 +171,7 @@ fn receive_argument(value: Value) -> Value {
     }
 }
 
-/// Converts an operand of `~`.
+/// Converts an operand of `~` to a string, as Python's `str()` does.
 fn to_operand(state: &mut State, value: Value) -> Result<Value, Error> {
     check_defined(state, &value)?;
     if value.is_undefined() || value.as_str().is_some() {
@@ -196,7 +196,7 @@ fn get_field(subject: &Value, name: &str) -> Result<Value, Error> {
     Ok(get_item(subject, &name.into()))
 }
 
-/// Returns an item. Any item of an undefined value is undefined, as in `a.b.c | default(1)`.
+/// Returns `subject[key]`. Indexing an undefined value gives undefined, so that `a.b.c | default(1)` works.
 fn get_item(subject: &Value, key: &Value) -> Value {
     subject.get_item(key).unwrap_or_default()
 }
@@ -208,7 +208,7 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Refuses a text that Jinja would escape because the other summand is HTML.
+/// Checks the operands of `+`, and returns them reversed. Fails if Jinja would HTML-escape one because the other is markup.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {
@@ -222,7 +222,7 @@ fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, E
     Ok(to_tuple([prepare(right)?, prepare(left)?]))
 }
 
-/// Copies a sum, a slice or a repetition of lists, which in MiniJinja would follow later changes of its operands.
+/// Copies a list produced by `+`, `*` or slicing, because MiniJinja's lazy result would reflect later changes of the operands.
 fn copy_list(result: Value) -> Result<Value, Error> {
     if python::is_list(&result) && !result.is_tuple() {
         return Ok(from_literal(&result.try_iter()?.collect()));
@@ -241,7 +241,7 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 }
 
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
-    // Let MiniJinja compare the result with zero, since it orders booleans differently.
+    // Compare by Python's rules, because MiniJinja orders booleans differently. The operator then compares the result with 0.
     let order = python::compare(&left, &right)?;
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }

@@ -1,7 +1,7 @@
 //! Ansible's way of printing values.
 //!
-//! Ansible collects the printed values of a template, a macro or a `set` block, and skips null. No value gives null, and a
-//! single one keeps its type. Only several are joined into a text.
+//! Ansible collects the values that a template, a macro or a `set` block prints, skipping nulls. The result is null if there
+//! are none, the value with its original type if there is one, and their concatenated text if there are several.
 
 use minijinja::value::{Value, ValueKind};
 use minijinja::{Error, State};
@@ -10,7 +10,7 @@ use super::mutable::has_written_order;
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 
-/// The values that have been printed into one output.
+/// A summary of what a file, macro or block has printed so far, which determines the type of its result.
 #[derive(Default)]
 enum Printed {
     #[default]
@@ -20,7 +20,7 @@ enum Printed {
     Text,
 }
 
-/// The outputs of a rendering.
+/// The print state of the rendered file and of the open macros and blocks.
 #[derive(Default)]
 struct Outputs {
     file: Printed,
@@ -41,7 +41,7 @@ impl Ending {
         }
     }
 
-    /// Completes a rendered file. Ansible leaves a result alone that is not a text.
+    /// Appends the template's trailing newlines if the rendered file lacks them. As in Ansible, a non-string result gets none.
     pub(crate) fn restore(self, state: &State, file: &mut String) {
         if let Some(Outputs {
             file: Printed::Text,
@@ -107,7 +107,7 @@ pub(super) fn begin_capture(state: &mut State) {
         .push(Printed::Nothing);
 }
 
-/// Returns the value of a block, whose text MiniJinja has captured.
+/// Ends a captured block. Returns null if it printed nothing, its only value if that is not a string, and otherwise `text`.
 pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     match state
         .get_or_insert_extension_with(Outputs::default)
@@ -120,14 +120,14 @@ pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     }
 }
 
-/// Returns the value of a call, which for a macro is that of its output.
+/// Ends the capture around a call. Returns the captured value for a macro, and `result` for any other function.
 pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
     let captured = end_capture(state, result.clone());
     if is_macro(&callee) { captured } else { result }
 }
 
 pub(super) fn is_macro(callee: &Value) -> bool {
-    // MiniJinja shows a macro as a mapping with its name and arguments.
+    // Detect a macro by its `arguments` list, because MiniJinja exposes macros only as mappings.
     is_mapping(callee)
         && callee
             .get_attr("arguments")

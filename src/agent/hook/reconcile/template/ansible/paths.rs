@@ -7,14 +7,14 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::call::{Call, Table};
 use super::python;
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("path_join", join),
     ("splitext", split_extension),
     ("urlsplit", split_url),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("basename", |call| Ok(split_name(call.text()?).1.into())),
     ("dirname", directory),
@@ -86,7 +86,7 @@ fn encode_url(call: &mut Call) -> Result<Value, Error> {
     Ok(fields.join("&").into())
 }
 
-/// Splits a URL as Python does, which accepts any text.
+/// Splits a URL into its components as leniently as Python's `urlsplit`.
 fn split_url(call: &mut Call) -> Result<Value, Error> {
     let [part] = call.bind(["query"])?;
     let url = call.text()?.trim_start().replace(['\t', '\r', '\n'], "");

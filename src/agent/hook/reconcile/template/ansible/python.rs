@@ -1,4 +1,4 @@
-//! Python's view of values: their types, their text and their order.
+//! Python's semantics for values: type names, string conversion and ordering.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -42,7 +42,7 @@ pub(super) fn is_date(value: &Value) -> bool {
     value.downcast_object_ref::<Date>().is_some()
 }
 
-/// Returns whether a value is data, although MiniJinja gives it the same kind as a function.
+/// Returns whether a value is a date or `omit`. Both are data, although MiniJinja gives them the same kind as functions.
 pub(crate) fn is_plain_data(value: &Value) -> bool {
     is_date(value) || is_omitted(value)
 }
@@ -63,7 +63,7 @@ pub(super) fn is_collection(value: &Value) -> bool {
     is_list(value) || is_mapping(value)
 }
 
-/// Returns whether a value is a number, which a boolean is too.
+/// Returns whether a value is a number. As in Python, booleans count as numbers.
 pub(super) fn is_number(value: &Value) -> bool {
     matches!(value.kind(), ValueKind::Number | ValueKind::Bool)
 }
@@ -152,7 +152,7 @@ pub(super) fn contains(container: &Value, item: &Value) -> Result<bool, Error> {
     }
 }
 
-/// Orders two values. Unlike MiniJinja, Python has no order between types.
+/// Compares two values as Python does. Unlike in MiniJinja, comparing unrelated types is an error.
 pub(super) fn compare(left: &Value, right: &Value) -> Result<Ordering, Error> {
     let are_texts = left.as_str().is_some() && right.as_str().is_some();
     if are_texts || left.is_number() && right.is_number() {
@@ -177,7 +177,7 @@ pub(super) fn compare(left: &Value, right: &Value) -> Result<Ordering, Error> {
     ))
 }
 
-/// Sorts pairs by their first value. Equal ones keep their order.
+/// Sorts pairs stably by their first element. Fails if Python could not sort them the same way.
 pub(super) fn sort_pairs(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<(), Error> {
     // Sorting needs a total order, so use MiniJinja's, and then check that Python agrees.
     let direct = |order: Ordering| if is_reversed { order.reverse() } else { order };
@@ -254,7 +254,7 @@ fn format_scalar(value: &Value) -> Result<String, Error> {
 }
 
 pub(super) fn format_float(number: f64) -> String {
-    // Rust switches to an exponent at the same sizes, but writes it without a sign and a leading zero.
+    // Start from Rust's debug format, which uses an exponent when Python does. Give the exponent a sign and two digits.
     let text = format!("{number:?}").to_lowercase();
     match text.split_once('e') {
         Some((digits, exponent)) => {
@@ -292,6 +292,6 @@ fn is_visible(letter: char) -> bool {
         return !letter.is_control();
     }
 
-    // Rust escapes the same characters as Python, and also a combining mark at the start of a text.
+    // Use `escape_debug`, which escapes the same characters as Python. The space keeps it from escaping a leading combining mark.
     format!(" {letter}").escape_debug().count() == 2
 }

@@ -15,14 +15,14 @@ use crate::agent::hook::reconcile::template::text::{
     as_text, check_size, find_control, invalid, keywords,
 };
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[
     ("regex_escape", escape),
     ("regex_findall", find_all),
     ("regex_search", search),
 ];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[("regex_replace", |call| {
     let text = call.to_text()?;
     replace(call.state, &text.into(), call.arguments)
@@ -37,13 +37,13 @@ const ARGUMENTS: [&str; 6] = [
     "mandatory_count",
 ];
 
-/// The number of compiled patterns that a rendering keeps; with more, it drops them all.
+/// Maximum number of compiled patterns cached per rendering. A full cache is cleared.
 const COMPILED_MAX: usize = 32;
 
 #[derive(Default)]
 struct Compiled(BTreeMap<String, Arc<Regex>>);
 
-/// A part of a replacement.
+/// A part of a replacement string: a literal character or a reference to a capture group.
 enum Piece {
     Letter(char),
     Group(usize),
@@ -82,7 +82,8 @@ pub(super) fn replace(
                 .filter(|count| *count > 0),
         )
     };
-    let (limit, mandatory) = (count("count")?, count("mandatory_count")?);
+    let limit = count("count")?;
+    let mandatory = count("mandatory_count")?;
     options.assert_all_used()?;
 
     let pieces = parse_replacement(
@@ -105,7 +106,7 @@ pub(super) fn replace(
     })
 }
 
-/// Returns the new text, and the number of replacements.
+/// Replaces up to `limit` matches with `pieces`. Returns the new text and the number of replacements.
 fn substitute(
     state: &mut State,
     text: &str,
@@ -133,7 +134,7 @@ fn substitute(
     Ok((out + &text[matches.offset..], count))
 }
 
-/// A search through a text.
+/// A cursor over the successive matches of a pattern in a string.
 struct Matches<'a> {
     text: &'a str,
     pattern: &'a str,
@@ -160,7 +161,8 @@ impl<'a> Matches<'a> {
     }
 
     fn find_next(&mut self, state: &mut State) -> Result<Option<Match<'a>>, Error> {
-        // Unlike in Rust, an empty match may follow another match. Only after an empty one must the search advance.
+        // Force progress only after an empty match, because Python, unlike Rust, allows an empty match right after
+        // a non-empty one.
         let regex = if self.was_empty {
             compile(state, &format!(r"(?:{})(?!\G)", self.pattern))?
         } else {
@@ -185,7 +187,7 @@ impl<'a> Matches<'a> {
     }
 }
 
-/// Returns a pattern for a search in the input, with its flags.
+/// Translates a Python pattern for matching against the call's input, and prepends the requested inline flags.
 fn prepare(
     call: &mut Call,
     pattern: &Value,
@@ -287,7 +289,7 @@ fn escape(call: &mut Call) -> Result<Value, Error> {
     Ok(out.into())
 }
 
-/// Returns a pattern or a replacement. Playbooks write `'\1'`, which in a template is a control character.
+/// Converts a pattern or replacement to a string. Rejects the control character that `'\1'` gives when copied from a playbook.
 fn to_argument(state: &mut State, value: &Value) -> Result<String, Error> {
     let text = as_text(state, value)?.to_string();
     if text.contains(|letter| ('\x01'..='\x08').contains(&letter)) {
@@ -301,25 +303,29 @@ fn to_argument(state: &mut State, value: &Value) -> Result<String, Error> {
 fn compile(state: &mut State, pattern: &str) -> Result<Arc<Regex>, Error> {
     if let Some(regex) = state
         .get_extension::<Compiled>()
-        .and_then(|all| all.0.get(pattern))
+        .and_then(|cache| cache.0.get(pattern))
     {
         return Ok(Arc::clone(regex));
     }
+
     let regex = Regex::new(pattern)
         .map_err(|_| invalid("the pattern is not a valid regular expression"))?;
-    let Compiled(all) = state.get_or_insert_extension_with(Compiled::default);
-    if all.len() >= COMPILED_MAX {
-        all.clear();
+
+    let Compiled(cache) = state.get_or_insert_extension_with(Compiled::default);
+    if cache.len() >= COMPILED_MAX {
+        cache.clear();
     }
     Ok(Arc::clone(
-        all.entry(pattern.to_owned()).or_insert(Arc::new(regex)),
+        cache.entry(pattern.to_owned()).or_insert(Arc::new(regex)),
     ))
 }
 
-/// Rewrites what has another meaning in Python, where `$` also matches before a final newline and classes do not nest.
+/// Translates a Python pattern to Rust's syntax. In Python, `$` also matches before a final newline, and classes do not nest.
 fn translate(pattern: &str, has_final_newline: bool) -> String {
-    let (mut out, mut is_in_class) = (String::new(), false);
+    let mut out = String::new();
+    let mut is_in_class = false;
     let mut letters = pattern.chars().peekable();
+
     while let Some(letter) = letters.next() {
         match letter {
             '\\' => match letters.next() {
@@ -356,7 +362,7 @@ fn parse_replacement(mut rest: &str, regex: &Regex) -> Result<Vec<Piece>, Error>
     Ok(pieces)
 }
 
-/// Returns the meaning and the length of what follows a backslash.
+/// Parses the escape after a backslash in a replacement string. Returns the piece and the number of bytes consumed.
 fn parse_escape(text: &str, regex: &Regex) -> Option<(Piece, usize)> {
     let group = |name: &str| {
         let index = name
@@ -373,7 +379,10 @@ fn parse_escape(text: &str, regex: &Regex) -> Option<(Piece, usize)> {
             .take_while(|letter| letter.is_digit(radix))
             .count()
     };
-    let (first, octal, decimal) = (text.chars().next()?, digits(8, 3), digits(10, 2));
+
+    let first = text.chars().next()?;
+    let octal = digits(8, 3);
+    let decimal = digits(10, 2);
 
     Some(match first {
         'g' => {

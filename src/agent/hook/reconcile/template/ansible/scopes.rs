@@ -1,6 +1,6 @@
-//! The statements whose variables have other scopes in Jinja than in MiniJinja. Each is corrected by further tags, or refused.
+//! Handles statements whose variable scoping differs between Jinja and MiniJinja, by inserting tags or rejecting them.
 
-/// The tags to write around a statement.
+/// The tags to insert before and after a statement to give it Jinja's scoping.
 #[derive(Default)]
 pub(super) struct Correction {
     pub(super) before: String,
@@ -12,7 +12,7 @@ enum Block {
     If,
     For,
     With,
-    /// A block whose assignments must not outlast it, and which has got a `with` for that.
+    /// A block whose body was wrapped in `{% with %}`, so that its assignments stay local.
     Enclosed,
 }
 
@@ -21,11 +21,11 @@ enum Block {
 pub(super) struct Scopes(Vec<Block>);
 
 impl Scopes {
-    /// Examines the tokens of the next statement.
+    /// Tracks the block nesting for the next statement, given as tokens, and returns the tags to insert around it.
     ///
     /// # Errors
     ///
-    /// MiniJinja would give it another meaning.
+    /// The statement would behave differently in MiniJinja, and cannot be corrected.
     pub(super) fn visit(&mut self, words: &[&str]) -> Result<Correction, &'static str> {
         let mut correction = Correction::default();
         match words {
@@ -56,7 +56,7 @@ impl Scopes {
                 }
             }
 
-            // A macro sees an outer variable only if it reads the name before it assigns to it.
+            // Insert a dummy read, because a MiniJinja macro captures an outer variable only if it is read before it is assigned.
             ["set", name, "=", value @ ..] if value.contains(name) => {
                 correction.before = format!("{{% if false %}}{{{{ {name} }}}}{{% endif %}}");
             }
@@ -74,7 +74,7 @@ impl Scopes {
     }
 }
 
-/// Returns whether bindings have a form such as `a=1, b=a`.
+/// Returns whether a binding refers to an earlier name in the same list, as in `a=1, b=a`.
 fn uses_earlier_name(bindings: &[&str]) -> bool {
     let mut names = Vec::new();
     for binding in bindings.split(|word| *word == ",") {

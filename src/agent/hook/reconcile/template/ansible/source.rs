@@ -13,10 +13,10 @@ use crate::util::user_file::excerpt;
 /// The filters whose result has an arbitrary order in Ansible.
 const SET_FILTERS: [&str; 4] = ["difference", "intersect", "symmetric_difference", "union"];
 
-/// The filters whose result does not depend on that order.
+/// The filters whose result does not depend on the order of their input.
 const ORDERLESS: [&str; 5] = ["count", "length", "max", "min", "sort"];
 
-/// A converted template.
+/// An Ansible template, converted to MiniJinja's default syntax.
 #[derive(Default)]
 pub(crate) struct Source {
     pub(crate) text: String,
@@ -31,7 +31,7 @@ pub(crate) struct Problem {
 }
 
 impl Source {
-    /// Converts a template.
+    /// Converts an Ansible template to MiniJinja's default syntax, applying its header and whitespace control.
     ///
     /// # Errors
     ///
@@ -41,7 +41,7 @@ impl Source {
             .strip_prefix("#jinja2:")
             .map(|rest| rest.split_once('\n').unwrap_or((rest, "")));
 
-        // Ansible copies a file without tags, so that it keeps its line ends.
+        // Return a file without tags unchanged, because Ansible copies such a file without normalizing its line endings.
         if header.is_none()
             && !["{{", "{%", "{#"]
                 .iter()
@@ -73,7 +73,7 @@ impl Source {
     }
 }
 
-/// Returns the syntax and the line end that a header selects.
+/// Returns the syntax settings and the newline sequence that a `#jinja2:` header selects.
 fn parse_header(header: &str) -> Result<(SyntaxConfig, &'static str), Problem> {
     let problem = |predicate: &str| Problem {
         line: 1,
@@ -146,11 +146,11 @@ fn parse_literal(text: &str) -> Option<Value> {
 struct Writer<'s> {
     source: Source,
     newline: &'static str,
-    /// The line at the end of the converted text.
+    /// The current line number in the converted text.
     line: usize,
     /// The tokens of the current tag.
     words: Vec<&'s str>,
-    /// The offset of that tag in the converted text.
+    /// The offset of the current tag in the converted text.
     tag_start: usize,
     scopes: Scopes,
 }
@@ -206,7 +206,7 @@ impl<'s> Writer<'s> {
         self.source.text += text;
     }
 
-    /// Writes text outside of tags, in which no brace may begin a tag.
+    /// Writes literal text, escaping each `{` that could be mistaken for the start of a tag.
     fn write_data(&mut self, data: &str) {
         for (index, part) in data.split('{').enumerate() {
             if index > 0 {
@@ -218,7 +218,7 @@ impl<'s> Writer<'s> {
     }
 
     fn open_tag(&mut self, delimiter: &str, line: usize) {
-        // Make up for removed lines with a comment.
+        // Pad with a multi-line comment where lines were removed, so that errors keep their original line numbers.
         if line > self.line {
             self.write(&format!("{{#{}#}}", "\n".repeat(line - self.line)));
         }
@@ -227,7 +227,7 @@ impl<'s> Writer<'s> {
     }
 
     fn close_statement(&mut self) -> Result<(), Problem> {
-        // Jinja allows Python's colon, as in `{% if ready: %}`.
+        // Drop a trailing colon, as in `{% if ready: %}`, which Jinja accepts and MiniJinja does not.
         if self.source.text.ends_with(':') {
             self.source.text.pop();
             self.words.pop();
@@ -307,7 +307,7 @@ fn convert_escapes(literal: &str) -> String {
             Some('a') => out += r"\x07",
             Some('v') => out += r"\x0b",
             Some('\n') | None => {}
-            // These are not supported, so make the parser report a bad escape.
+            // Emit an invalid escape in place of these unsupported escapes, so that the parser reports an error.
             Some('N' | 'U' | '\u{80}'..) => out += r"\u-",
             Some(other) => out.extend(['\\', other]),
         }

@@ -1,4 +1,4 @@
-//! Filters for texts.
+//! String filters.
 
 use minijinja::Error;
 use minijinja::value::Value;
@@ -9,10 +9,10 @@ use super::{format, python, wrap};
 use crate::agent::hook::reconcile::template::quote::escape_html;
 use crate::agent::hook::reconcile::template::text::{check_size, is_printable};
 
-/// Filters of every syntax.
+/// The filters that are available in both template syntaxes.
 pub(super) const COMMON: Table = &[("comment", comment)];
 
-/// Filters that differ in Ansible's syntax.
+/// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("capitalize", |call| {
         call.convert(|text| capitalize_after(text, |_| false))
@@ -64,6 +64,7 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         postfix_count,
         newline,
     ] = &arguments;
+
     let [style_beginning, style_decoration, style_end] = match style.text_or("plain")? {
         "plain" => ["", "# ", ""],
         "erlang" => ["", "% ", ""],

@@ -13,11 +13,11 @@ const SPECIAL_VARIABLES: &[&str] = &[
     "template_mtime", "template_path", "template_run_date", "template_uid", "vars",
 ];
 
-/// The starts of names after `ansible_` that are settings of a site, and are usually undefined or empty in Ansible too.
+/// Name prefixes, after `ansible_`, of user settings as opposed to facts. They are usually undefined or empty in Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 
-/// Returns whether Ansible would supply a variable.
+/// Returns whether `name` is a fact or a special variable that Ansible defines automatically.
 pub(super) fn is_fact(name: &str) -> bool {
     match name.strip_prefix("ansible_") {
         Some(rest) => !SETTINGS.iter().any(|setting| rest.starts_with(setting)),
@@ -25,7 +25,7 @@ pub(super) fn is_fact(name: &str) -> bool {
     }
 }
 
-/// Fails for a fact that `vars` lacks. Otherwise `default` and `is defined` would choose another result than in Ansible.
+/// Fails if an Ansible fact is not set in `vars`, because `default` and `is defined` would silently differ from Ansible.
 pub(super) fn require_fact(value: Value, name: &str) -> Result<Value, Error> {
     if value.is_undefined() {
         return Err(invalid(format!(

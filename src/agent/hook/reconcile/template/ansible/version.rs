@@ -1,4 +1,4 @@
-//! The test `version`.
+//! Ansible's `version` test, which compares version strings.
 
 use std::cmp::Ordering;
 
@@ -69,7 +69,7 @@ fn to_part(text: &str) -> Value {
     text.parse::<u128>().map_or(text.into(), Value::from)
 }
 
-/// Parses numbers between dots, without trailing zeros.
+/// Parses a dotted numeric version. Drops trailing zero components, so that `1.2.0` equals `1.2`.
 fn parse_release(text: &str) -> Option<Value> {
     let mut numbers = text
         .split('.')
@@ -88,7 +88,7 @@ fn parse_semantic(text: &str) -> Option<Value> {
         return None;
     }
 
-    // A pre-release precedes its release, and within it a number precedes a word.
+    // Insert flags into the sort key, so that a pre-release sorts before its release, and a numeric part before a word.
     let mut parts = vec![parse_release(release)?, pre_release.is_empty().into()];
     for part in pre_release.split_terminator('.').map(to_part) {
         parts.extend([Value::from(!part.is_number()), part]);

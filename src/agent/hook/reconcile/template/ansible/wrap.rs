@@ -1,4 +1,4 @@
-//! `wordwrap` of Ansible's syntax. The crate `textwrap` breaks long words and counts widths differently from Python.
+//! Ansible's `wordwrap` filter. It avoids the `textwrap` crate, which breaks words and counts widths differently from Python.
 
 use std::collections::VecDeque;
 
@@ -10,17 +10,17 @@ use super::call::Call;
 use super::methods::split_lines;
 use crate::agent::hook::reconcile::template::text::invalid;
 
-/// A run of spaces, or a word.
+/// The pattern that splits a line into words and runs of spaces.
 const WORD: &str = r"[ \t]+|[^ \t]+";
 
-/// A run of spaces, a dash between words, or a word up to such a dash or to a hyphen between letters.
+/// The pattern that splits a line into words and runs of spaces, and also at dashes (`--`) and after hyphens within words.
 const WORD_PART: &str = concat!(
     r#"[ \t]+|(?<=[\w!"'&.,?])-{2,}(?=\w)|[^ \t]+?(?:"#,
     r"-(?:(?<=[^\d\W]{2}-)|(?<=[^\d\W]-[^\d\W]-))(?=[^\d\W]-?[^\d\W])",
     r#"|(?=[ \t]|\z)|(?<=[\w!"'&.,?])(?=-{2,}\w))"#,
 );
 
-/// Characters that stay on one line if they fit.
+/// A word, part of a word or run of spaces, which is kept on one line if it fits.
 type Chunk = Vec<char>;
 
 struct Wrapper {
@@ -53,6 +53,7 @@ pub(super) fn wrap(call: &mut Call) -> Result<Value, Error> {
         WORD
     })
     .map_err(invalid)?;
+
     let mut paragraphs = Vec::new();
     for paragraph in split_lines(call.text()?) {
         let mut chunks = VecDeque::new();

@@ -16,7 +16,7 @@ const KEY_BYTES_MAX: usize = 1024;
 struct Writer {
     out: String,
     indent: usize,
-    /// Whether collections are in brackets; by default, those of scalars are.
+    /// Whether collections use flow style (brackets). With `None`, only collections of scalars do.
     flow: Option<bool>,
 }
 
@@ -55,7 +55,7 @@ pub(super) fn write(
         writer.out += "...\n";
     }
 
-    // Keys are always sorted, and lines never folded.
+    // Accept and ignore these options, because keys are always sorted and lines are never folded.
     flag("sort_keys").and(flag("width"))?;
     options.assert_all_used()?;
     Ok(Value::from_safe_string(writer.out))
@@ -66,6 +66,7 @@ impl Writer {
         if !is_collection(value) || self.flow == Some(true) {
             return Ok(false);
         }
+
         let (_, items) = list_items(value, true)?;
         Ok(items
             .iter()
@@ -79,11 +80,13 @@ impl Writer {
             self.out.push('\n');
             return Ok(());
         }
+
         for (index, (key, item)) in list_items(value, true)?.1.iter().enumerate() {
             if index > 0 {
                 self.out += &" ".repeat(column);
             }
-            // A list is not indented below a key.
+
+            // Do not indent a list below a mapping key, to match PyYAML.
             let is_indented = key.is_none() || item.kind() == value.kind();
             let inner = column + if is_indented { self.indent } else { 0 };
             let lead = match (key, self.is_block(item)?) {
@@ -104,6 +107,7 @@ impl Writer {
             self.out += &format_scalar(value, is_in_brackets)?;
             return Ok(());
         }
+
         let ([open, close], items) = list_items(value, true)?;
         self.out.push(open);
         for (index, (key, item)) in items.iter().enumerate() {
@@ -121,13 +125,13 @@ impl Writer {
 }
 
 fn format_key(key: &Value, is_in_brackets: bool) -> Result<String, Error> {
-    Some(format_scalar(key, is_in_brackets)?)
-        .filter(|key| key.len() <= KEY_BYTES_MAX)
-        .ok_or_else(|| {
-            invalid(format!(
-                "a key of a YAML mapping is longer than {KEY_BYTES_MAX} bytes"
-            ))
-        })
+    let key = format_scalar(key, is_in_brackets)?;
+    if key.len() > KEY_BYTES_MAX {
+        return Err(invalid(format!(
+            "a key of a YAML mapping is longer than {KEY_BYTES_MAX} bytes"
+        )));
+    }
+    Ok(key)
 }
 
 fn format_scalar(value: &Value, is_in_brackets: bool) -> Result<String, Error> {
@@ -136,7 +140,7 @@ fn format_scalar(value: &Value, is_in_brackets: bool) -> Result<String, Error> {
     }
     let Some(text) = value.as_str() else {
         let literal = format_literal(value)?;
-        // In YAML 1.1, `1e+20` is a text.
+        // Add a decimal point before an exponent, because YAML 1.1 reads `1e+20` as a string.
         let needs_point = value.is_number() && !literal.contains('.');
         return Ok(if needs_point {
             literal.replace('e', ".0e")
@@ -144,6 +148,7 @@ fn format_scalar(value: &Value, is_in_brackets: bool) -> Result<String, Error> {
             literal
         });
     };
+
     if find_control(text).is_some() || text.contains(['\t', '\u{feff}', '\u{fffe}', '\u{ffff}']) {
         return Ok(json::quote(text)?.replace('\u{feff}', "\\ufeff"));
     }
@@ -154,7 +159,7 @@ fn format_scalar(value: &Value, is_in_brackets: bool) -> Result<String, Error> {
     Ok(text.to_owned())
 }
 
-/// Returns whether a text without quotes would be read as the syntax of YAML.
+/// Returns whether a string needs quotes because it contains YAML syntax.
 pub(super) fn has_syntax(text: &str, is_in_brackets: bool) -> bool {
     let padded = format!("{text} ");
     text.starts_with(|first| " #,[]{}&*!|>'\"%@`".contains(first))
@@ -167,15 +172,16 @@ pub(super) fn has_syntax(text: &str, is_in_brackets: bool) -> bool {
         || is_in_brackets && text.contains([',', '?', ':', '[', ']', '{', '}'])
 }
 
-/// Returns whether a reader of YAML 1.1 or 1.2 may take a text without quotes for another type.
+/// Returns whether a YAML 1.1 or 1.2 parser may read the unquoted string as another type, such as a number or a boolean.
 fn has_other_type(text: &str) -> bool {
     let bare = text.trim_start_matches(['+', '-']).to_ascii_lowercase();
     let has_only = |others: &str| {
         bare.chars()
             .all(|letter| letter.is_ascii_digit() || others.contains(letter))
     };
+
     let has_base = matches!(bare.get(..2), Some("0x" | "0o" | "0b")) && has_only("abcdefxo_");
-    // Numbers, also in base 60, and timestamps; an IPv4 address has too many points.
+    // Match numbers (also in base 60) and timestamps. Allow only one dot, so that IPv4 addresses stay unquoted.
     let is_numeric = bare.starts_with(|first: char| first.is_ascii_digit() || first == '.')
         && bare.matches('.').count() < 2
         && has_only("._:+-etz ");

@@ -133,7 +133,7 @@ impl Range {
         let wanted = if self.count_only {
             0
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
-            // Collect left extra key to detect `more`. Given a sort target but no order, etcd also sorts only these keys.
+            // Collect one extra key to detect `more`. Given a sort target but no order, etcd also sorts only these keys.
             limit.saturating_add(1)
         } else {
             usize::MAX

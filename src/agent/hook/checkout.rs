@@ -47,7 +47,7 @@ pub(crate) enum CheckoutError {
 }
 
 impl CheckoutHook {
-    /// Reads the file of a hook.
+    /// Loads a hook from a YAML file, without checking the file's owner.
     pub(crate) fn from_file(path: &Path) -> Result<Self, CheckoutError> {
         let origin = path.display().to_string();
         let bytes = if path.is_file() {
@@ -73,7 +73,7 @@ impl CheckoutHook {
         })
     }
 
-    /// Writes the text of each template with `root` as `/`, and returns the absolute paths.
+    /// Writes each rendered template to its destination path below `root`, and returns the absolute paths.
     pub(crate) fn write(
         &self,
         root: &Path,

@@ -28,7 +28,7 @@ impl Coverage {
         !matches!(self, Self::Whole | Self::Prefix)
     }
 
-    /// Returns which keys permissions may hide, in the form that rollouts use, or `None` if all keys are readable.
+    /// Converts the coverage to the `Gap` with which rollouts describe unreadable keys. Returns `None` if all are readable.
     pub(super) fn to_gap(self) -> Option<Gap> {
         match self {
             Self::Whole => None,

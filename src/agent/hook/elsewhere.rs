@@ -1,4 +1,4 @@
-//! Hints for a hook that finds no keys: searches the other API's keyspace, and with or without the leading slash.
+//! Hints for a hook that finds no keys. Looks for them in the other keyspace, and with the leading slash added or removed.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<St
     Ok(None)
 }
 
-/// Returns whether a subject has keys; none if the user may not read it, or the server lacks its API.
+/// Returns whether `subject` has any keys, or `None` if the user may not read them or the server lacks the API.
 pub(crate) async fn has_keys(
     client: &Client,
     subject: &Subject,

@@ -44,8 +44,8 @@ fn has_file_at(path: &Path, file: &Metadata) -> bool {
     fs::metadata(path).is_ok_and(|found| found.dev() == file.dev() && found.ino() == file.ino())
 }
 
-/// Returns whether the lock must belong to a mere reader: some process has the file open read-only, and the caller is the
-/// only writer. Another hook process would have opened it for writing.
+/// Returns whether the lock is held by a process that only has read access, and so is not another hook process.
+/// This is the case if some process has the file open read-only, and only the caller has it open for writing.
 fn is_held_by_reader(file: &Metadata) -> bool {
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let processes = list(Path::new("/proc")).filter(|entry| !entry.path().is_symlink());

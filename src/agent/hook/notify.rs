@@ -74,8 +74,8 @@ impl Notify {
         }
     }
 
-    /// Records that a watch has failed, or knows its start index and so can no longer miss a change.
-    /// Sends READY=1 once this is true of all watches.
+    /// Records that a watch has finished starting: it either knows its start index and cannot miss a change, or has failed.
+    /// Sends READY=1 to systemd once all watches have finished starting.
     pub(super) fn mark_started(&self, name: &str) {
         let mut missing = self.missing.borrow_mut();
         if missing.remove(name) && missing.is_empty() {

@@ -5,7 +5,8 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The free descriptors required before the open-file limit is lowered, so that spawning and concurrent writes still work.
+/// The number of descriptors that must remain free under the original open-file limit for it to be restored during a spawn.
+/// The spawn itself and concurrent file writes need them.
 const SPARE: rlim_t = 256;
 
 /// The soft limit before it was raised.

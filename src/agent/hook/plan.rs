@@ -13,7 +13,7 @@ use super::schema::file::Hook;
 use super::subject::Subject;
 use super::user::{User, UserError};
 
-/// The timeout of a hook's command without a `timeout` of its own.
+/// The default timeout of a hook's command.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The resolved, ready-to-run settings of a hook.
@@ -50,7 +50,7 @@ pub(crate) enum OnFailure {
     Unset,
     /// Print the failure and continue.
     Continue,
-    /// End the watch with the command's exit code. The change is not handled.
+    /// End the watch with the command's exit code, without recording the change as handled.
     Stop,
 }
 
@@ -101,7 +101,7 @@ impl HookPlan {
     }
 
     /// Returns a copy of the plan for starting the hook. If the hook is stored in a key and was edited, the copy is adjusted
-    /// to take over from the last good version.
+    /// to inherit the rollout and rollback settings of the last good definition.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 

@@ -115,7 +115,8 @@ pub(crate) async fn run_hooks(
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };
 
-    // Leave obsolete rollouts before exiting, because a cloud-config stops the service when it removes the last hook.
+    // Unregister from the rollouts of removed hooks now, because the service may never run again: a cloud-config stops it
+    // after removing the last hook.
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
@@ -294,7 +295,8 @@ impl Service {
         };
 
         if !self.running.contains_key(&name) && (is_local || source.is_some()) {
-            // Reuse the last run's progress, which lists the hook's keys, so that changes to them do not count as applied.
+            // Keep the progress from the last status file, because it lists the hook's keys. The cluster needs that list to
+            // know that this host has not applied changes to those keys.
             let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
             self.notify.update(&name, |status| {
                 status.directory = std::path::absolute(&self.set.directory).ok();

@@ -30,7 +30,7 @@ impl Subject {
         key == self.key || self.recursive && below.is_some_and(is_visible)
     }
 
-    /// Returns the key as messages and tables show it.
+    /// Returns the watched key, formatted for display.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)
     }

@@ -74,7 +74,8 @@ impl OutputTail {
             () = lingering => {}
         }
 
-        // A daemon started by the command still has the pipe. Hand it to `cat`, so that our exit causes no SIGPIPE there.
+        // A daemon started by the command still has the pipe open. Let `cat` take over reading it, so that the daemon
+        // does not get SIGPIPE when this process exits.
         if let Ok(pipe) = pipe.try_into() {
             let _ = Command::new("cat")
                 .stdin::<Stdio>(pipe)

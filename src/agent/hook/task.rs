@@ -61,7 +61,8 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // The edited hook has succeeded under its previous version's rollout, so restart it under its own rollout.
+                // An edited hook inherits its previous definition's rollout and rollback settings until it succeeds.
+                // It has now succeeded, so restart it with its own settings, and leave any obsolete rollout.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

@@ -73,8 +73,8 @@ impl User {
         })
     }
 
-    /// Returns the command line that runs `words` as this user with all its groups. Uses `setpriv` of util-linux,
-    /// which replaces itself by the command, so that process group and exit status are the command's.
+    /// Returns a command line that runs `words` as this user, with the user's supplementary groups.
+    /// Uses util-linux's `setpriv`, which execs the command and so preserves its process group and exit status.
     pub(super) fn wrap_command(&self, words: &[OsString]) -> Vec<OsString> {
         if !self.is_other {
             return words.to_vec();

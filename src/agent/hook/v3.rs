@@ -34,7 +34,7 @@ pub(super) struct Range {
 pub(crate) struct Warnings(Arc<Vec<String>>);
 
 impl Warnings {
-    /// Adds a warning, unless it is known or there are too many.
+    /// Adds a warning, unless it is a duplicate or `WARNINGS_MAX` is reached.
     pub(super) fn add(&mut self, text: String) {
         if self.0.len() <= WARNINGS_MAX && !self.0.contains(&text) {
             let is_last = self.0.len() == WARNINGS_MAX;
@@ -51,7 +51,6 @@ impl Warnings {
         self.0.get(earlier.0.len()..).unwrap_or_default()
     }
 
-    /// Returns all warnings.
     pub(crate) fn all(&self) -> &[String] {
         &self.0
     }
@@ -63,7 +62,7 @@ pub(super) fn is_within(subject: &Subject, key: &[u8]) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
 }
 
-/// Returns the text of a key; warns if it is not UTF-8.
+/// Decodes `key` as UTF-8. If it is invalid, adds a warning and returns `None`.
 pub(super) fn to_text<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k str> {
     let text = str::from_utf8(key).ok();
     if text.is_none() {
@@ -129,7 +128,7 @@ pub(super) async fn read(
     })
 }
 
-/// Counts the keys of a hook's range at `revision`. Returns none if one of them was written after the revision `known`.
+/// Counts the keys in the hook's range at `revision`. Returns `None` if any of them was modified after revision `known`.
 pub(super) async fn count_if_unwritten(
     client: &Client,
     subject: &Subject,
@@ -178,8 +177,8 @@ pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
 
-/// Returns the widest range that the user may read: the key with those below it, only those below it, or only the key. A
-/// role for the prefix `/a/` may read neither `/a` nor the keys between the two.
+/// Returns the widest range that the user may read: the watched key and its descendants, only the descendants, or only
+/// the key. For example, permission for the prefix `/a/` covers neither `/a` nor `/a-b`, which sorts between the two.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
@@ -239,7 +238,7 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 
 /// Polls until the user's readable range changes, because the server does not end a watch when a permission is granted.
 ///
-/// Only a partial range is checked more than once.
+/// If `known` is full coverage or the usual prefix permission, polling stops after the first successful check.
 async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Coverage) -> Error {
     loop {
         tokio::time::sleep(RECHECK_AFTER).await;

@@ -11,7 +11,7 @@ use crate::client::{Client, v3};
 use crate::cluster::Address;
 use crate::proto;
 
-/// A running watch.
+/// A stream of changes to a hook's keys, from either the v2 or the v3 API.
 pub(super) enum Watch {
     V2(v2::Watch),
     V3(RangeWatch),
@@ -19,7 +19,7 @@ pub(super) enum Watch {
 
 /// A notification from a v2 or v3 watch. For v3, each index is a revision.
 pub(super) enum Update {
-    /// A member at `index` accepted the watch. Each change from `since` on follows.
+    /// A member accepted the watch when its store was at `index`. All changes from index `since` on will be delivered.
     Established {
         member: Address,
         index: u64,
@@ -91,7 +91,7 @@ impl Watch {
         }
     }
 
-    /// Returns the next item. Cancel safe.
+    /// Waits for the next changes, progress notification or connection event. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<Update, ReadError> {
         Ok(match self {
             Self::V2(watch) => from_v2(watch.next().await?),

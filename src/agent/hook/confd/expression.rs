@@ -6,7 +6,7 @@ use std::str::Chars;
 /// Maximum depth of parentheses.
 const DEPTH_MAX: usize = 32;
 
-/// Maximum number of `|` in an action; each nests a call.
+/// The maximum number of `|` operators in an action. It bounds recursion, because each operator becomes a nested call.
 const PIPES_MAX: usize = 32;
 
 /// A parsed expression of a Go template.

@@ -215,7 +215,7 @@ fn compare(name: &str, x: &Value, y: &Value) -> Result<bool, Error> {
     })
 }
 
-/// Returns the number of bytes or items.
+/// Returns the length of a value as Go's `len` does: bytes for a string, and items for a collection.
 fn length(x: &Value) -> Result<usize, Error> {
     x.as_str()
         .map(str::len)

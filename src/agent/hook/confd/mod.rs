@@ -5,8 +5,8 @@
 //! - `template`, `function` and `writer` translate the actions to Jinja.
 //! - `view`, `library`, `format` and `value` implement confd's functions, which a converted template calls.
 //!
-//! An untranslatable form becomes a call of a function that does not exist, so that the hook fails and names it,
-//! in place of writing a wrong file.
+//! An untranslatable construct becomes a call to an undefined function. The hook then fails with an error that names the
+//! construct, instead of writing a wrong file.
 
 mod expression;
 mod format;

@@ -75,7 +75,7 @@ impl Resource {
         Ok(resource)
     }
 
-    /// Returns the hook file, with the template `text` inside, and the remarks about it.
+    /// Generates a hook file that inlines the translation of the Go template `text`. Also returns the conversion remarks.
     pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
         let (mut template, mut remarks) = translate(text, &self.header());
         let mut errors = Vec::new();
@@ -225,7 +225,7 @@ impl Resource {
             .map(|key| clean(&format!("{}/{key}", self.prefix)))
     }
 
-    /// Returns the keys that the hook watches: those of the resource, or their directories if there are too many.
+    /// Returns the keys to watch. If the resource has more than `KEYS_MAX` keys, their ancestors are used instead.
     fn list_hook_keys(&self) -> Vec<String> {
         let mut keys = keep_outermost(self.full_keys());
         if keys.is_empty() {

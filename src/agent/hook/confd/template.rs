@@ -17,7 +17,7 @@ const RESERVED: &[&str] = &[
     "none", "not", "or", "range", "recursive", "self", "set", "tree", "true", "varargs",
 ];
 
-/// Maximum depth of blocks.
+/// The maximum nesting depth of blocks such as `if` and `range`.
 const BLOCKS_MAX: usize = 50;
 
 const UNKNOWN_FORM: &str = "this form is not known, or is nested too deeply";
@@ -171,7 +171,8 @@ impl Translation {
         }
     }
 
-    /// Translates a pipeline, and writes its assignment. Returns its value, and whether it has an assignment.
+    /// Translates a pipeline, and emits its variable assignment, if any.
+    /// Returns the code for the pipeline's value, and whether there was an assignment.
     fn pipeline(&mut self, text: &str) -> (Code, bool) {
         let Some(Assignment {
             variables,

@@ -8,7 +8,7 @@ use minijinja::{Error, ErrorKind};
 use crate::agent::hook::reconcile::template::text::invalid;
 use crate::agent::hook::reconcile::template::trace;
 
-/// A key with its value.
+/// A key-value pair, as returned by confd's `get` and `gets`.
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) key: Arc<str>,

@@ -1,6 +1,7 @@
 //! The object `confd` of a converted template: the keys as confd sees them, and its functions.
 //!
-//! confd knows only keys with values, only those below the `keys` of the resource, and without the prefix.
+//! As in confd, a template sees only keys that have a value and are below the resource's `keys`. The resource's prefix is
+//! stripped from their names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

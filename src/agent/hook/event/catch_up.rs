@@ -31,7 +31,7 @@ pub(super) struct CatchUp {
     pub(super) listing: Listing,
     /// The v2 events still in the history, up to the listing's index. Their keys are excluded from the listing's changes.
     pub(super) events: Vec<Item>,
-    /// Whether the listing excludes the v3 keys that have a newer change which was already handled out of order.
+    /// Whether the listing excludes v3 keys for which a change newer than the listing has already been handled.
     pub(super) exempts_ahead: bool,
 }
 
@@ -74,8 +74,9 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // On timeout (the awaited event may have become unreadable), exempt the keys known at a later revision.
-                        // Their commands run again, but the older listing cannot undo them.
+                        // The replay can time out if the user may no longer read an event that it waits for. Fall back to
+                        // exempting the keys whose handled version is newer than the listing. Their commands run again, but
+                        // not with the listing's older values.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -206,7 +207,8 @@ async fn read_rest(
     Ok(None)
 }
 
-/// Reads the v2 events from `since` up to `until`. Returns none if the server cannot tell when it has sent them all.
+/// Reads the v2 events from `since` up to `until`. Returns `None` on a timeout, or if the server is upstream etcd, which
+/// does not signal that it has sent all events.
 async fn read_history(
     client: &Arc<Client>,
     subject: &Subject,

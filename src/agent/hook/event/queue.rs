@@ -68,7 +68,7 @@ pub(crate) struct Job {
     pub(crate) failures: u32,
 }
 
-/// The result for a change whose command has ended.
+/// The queue's decision after a command has ended: the change is handled, has failed, or will be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Completion {
     /// The command succeeded, which handles all changes debounced into this run. The caller must call [`Queue::settle`].

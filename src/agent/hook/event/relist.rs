@@ -1,8 +1,8 @@
 //! Finding missed changes by comparing the current tree with the known keys. This module does no I/O.
 //!
 //! A new or modified key yields a `set` change, and a key that no longer exists yields a `delete`.
-//! A directory with children is represented by its children. Keys that were
-//! created and removed in between are not seen, and of several changes of a key only the last one is.
+//! A non-empty directory is represented by its children. A key that was both created and removed during the gap goes
+//! unnoticed. If a key changed several times, only its last change is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

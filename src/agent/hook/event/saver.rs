@@ -31,7 +31,7 @@ pub(crate) struct Saver {
     rewrite: bool,
 }
 
-/// The result of a write.
+/// The outcome of a background write to the state file.
 pub(crate) enum Saved {
     /// The changes of these keys are on disk.
     Keys(Vec<String>),

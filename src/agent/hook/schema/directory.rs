@@ -1,8 +1,8 @@
 //! The directory of hooks: which files it has, and whether they are safe to run.
 //!
-//! A hook may run commands as root, so write access to a hook is root access. The directory and each file
-//! must belong to root and be writable by no other user, and so must all directories above: who can rename one of them
-//! can replace the hooks. A user other than root may have hooks too.
+//! A hook may run commands as root, so write access to a hook is root access. The directory and each file must therefore
+//! belong to root and be writable by no other user. The same applies to every ancestor directory, because renaming an
+//! ancestor replaces the hooks. A process that is not root also trusts the files of its own user.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,14 +24,14 @@ const EXTENSION: &str = ".yaml";
 /// The write permission bits for group and others.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
-/// In a directory with this bit, such as `/tmp`, only the owner of an entry can rename it.
+/// The sticky bit. In a sticky directory, such as `/tmp`, users cannot rename each other's entries.
 const STICKY: u32 = 0o1000;
 
 /// The hooks in a directory, valid and invalid ones.
 pub(crate) struct HookDirectory {
     path: PathBuf,
     names: Vec<String>,
-    /// The hooks among `names` that come from keys.
+    /// The hooks defined in cluster keys instead of local files. They are also listed in `names`.
     key_hooks: BTreeMap<String, Hook>,
 }
 
@@ -97,7 +97,7 @@ impl HookDirectory {
         })
     }
 
-    /// Adds hooks from keys, except those that have the name of a file.
+    /// Adds hooks defined in cluster keys. A local hook file with the same name takes precedence.
     pub(crate) fn add_key_hooks(&mut self, mut hooks: BTreeMap<String, Hook>) {
         hooks.retain(|name, _| !self.names.contains(name));
         self.names.extend(hooks.keys().cloned());
@@ -105,7 +105,7 @@ impl HookDirectory {
         self.key_hooks.extend(hooks);
     }
 
-    /// Returns the sorted names of the hooks in a directory, whoever owns it.
+    /// Returns the sorted names of the hooks in a directory, without checking its owner or permissions.
     pub(crate) fn list_names(path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(path)? {
@@ -129,7 +129,7 @@ impl HookDirectory {
 
     /// Returns whether `directory` has a file for the named hook, valid or not.
     pub(crate) fn has_file(directory: &Path, name: &str) -> bool {
-        // Assume that it exists if the directory cannot be read, so that a dead hook is not taken for a removed one.
+        // Assume that the file exists if the directory is unreadable, so that a crashed hook does not look removed.
         let path = directory.join(format!("{name}{EXTENSION}"));
         path.try_exists().unwrap_or(true)
     }
@@ -228,7 +228,7 @@ fn is_trusted(user: u32) -> bool {
     user == 0 || user == geteuid().as_raw()
 }
 
-/// Read a file that hooks trust, such as a template, with the same checks as a hook's file.
+/// Reads a file that hooks trust, such as a template, with the same ownership and permission checks as a hook file.
 ///
 /// # Errors
 ///

@@ -1,4 +1,4 @@
-//! The values of a hook file: one function per type, with the text of what it expects.
+//! Parsers for the values in a hook file, one per type. On failure, each parser describes what it expected.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ impl Expected {
     }
 }
 
-/// A reader of one type of value.
+/// A function that parses and validates a YAML node as a `T`.
 pub(super) type Reader<T> = fn(&Node) -> Result<T, Expected>;
 
 pub(super) fn expected<T>(what: &'static str, found: &Node) -> Result<T, Expected> {
@@ -55,12 +55,12 @@ pub(super) fn expected<T>(what: &'static str, found: &Node) -> Result<T, Expecte
     })
 }
 
-/// Returns `value`, or the error that `node` is not `what`.
+/// Unwraps `value`. If it is `None`, returns an error saying that `what` was expected at `node`.
 pub(super) fn require<T>(value: Option<T>, what: &'static str, node: &Node) -> Result<T, Expected> {
     value.map_or_else(|| expected(what, node), Ok)
 }
 
-/// Describes a value for a message.
+/// Describes a YAML value for the "found" part of an error message.
 pub(super) fn describe(node: &Node) -> String {
     match &node.value {
         Value::Null => String::from("nothing"),
@@ -73,7 +73,7 @@ pub(super) fn describe(node: &Node) -> String {
     }
 }
 
-/// Returns the name of a key for a message.
+/// Formats a YAML mapping key for an error message.
 pub(super) fn name_of(key: &Node) -> String {
     key.scalar().map_or_else(|| describe(key), excerpt)
 }
@@ -123,7 +123,7 @@ fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
     length.filter(|length| *length <= LIMIT_MAX)
 }
 
-/// Reads one key, or a list of them.
+/// Parses the `key` setting, which is a single key or a list of keys.
 pub(super) fn keys(
     node: &Node,
     read: Reader<String>,
@@ -175,7 +175,7 @@ pub(super) fn v3_key(node: &Node) -> Result<String, Expected> {
     )
 }
 
-/// Reads the v3 key of a hook that watches no keys below it.
+/// Parses the v3 key of a non-recursive hook. Rejects a trailing slash, which would denote a prefix.
 pub(super) fn single_v3_key(node: &Node) -> Result<String, Expected> {
     const WHAT: &str = "a key without / at its end, or `recursive: true` for the keys below it";
     if as_name(node).is_some_and(|key| Api::V3.is_prefix(key)) {
@@ -282,7 +282,7 @@ pub(super) fn on_failure(node: &Node) -> Result<OnFailure, Expected> {
     }
 }
 
-/// Reads the number of hosts that may change at a time.
+/// Parses the `rollout` setting, and returns the number of hosts that may apply a change concurrently.
 pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
     const WHAT: &str = "{at-once: NUMBER}";
     if let Some(key) = node.other_keys(&[AT_ONCE]).next() {
@@ -309,7 +309,7 @@ pub(super) fn rollout(node: &Node) -> Result<u32, Expected> {
     })
 }
 
-/// Reads the quiet period and the longest wait.
+/// Parses the `wait` setting: the debounce time (`min`) and the maximum delay (`max`).
 pub(super) fn wait(node: &Node) -> Result<Wait, Expected> {
     const WHAT: &str = "{min: SECONDS, max: SECONDS}, with max at least min";
     let known: Vec<_> = WAIT_KEYS.iter().map(|(name, _)| *name).collect();

@@ -31,7 +31,7 @@ pub struct Hook {
     /// The watched keys other than `key`, sorted. Only a state hook can have several keys.
     pub(crate) more_keys: Vec<String>,
     pub(crate) recursive: bool,
-    /// The command and its arguments; empty only with templates.
+    /// The command and its arguments. May be empty if the hook has templates.
     pub(crate) words: Vec<String>,
     pub(crate) user: Option<String>,
     pub(crate) environment: Vec<(String, String)>,
@@ -42,13 +42,13 @@ pub struct Hook {
     pub(crate) retries: u32,
     /// Whether the hook stops when the last attempt of its command fails (`on-failure: stop`).
     pub(crate) stops: bool,
-    /// Whether a failure restores the last good files; only with templates.
+    /// Whether a failure restores the last good files (`on-failure: rollback`). Requires templates.
     pub(crate) rolls_back: bool,
     /// The health check that must pass after the main command.
     pub(crate) verify: Option<Vec<String>>,
     /// The time for which `verify` must keep passing.
     pub(crate) healthy_for: Option<Duration>,
-    /// The number of hosts that may change at a time; none without `rollout`.
+    /// The number of hosts that may apply a change concurrently, or `None` if the hook has no `rollout` setting.
     pub(crate) at_once: Option<u32>,
     /// The maximum number of commands that run at once; at least 1.
     pub(crate) concurrency: u16,
@@ -62,11 +62,11 @@ pub struct Hook {
     pub(crate) files: FileSettings,
     /// The key that stores this hook's definition; `None` for a hook from a local file.
     pub(crate) source: Option<KeySource>,
-    /// Whether it runs without following `source`, because the host may no longer read that key.
+    /// Whether the hook runs without watching `source` for new definitions, because the host lost read access to that key.
     pub(crate) is_detached: bool,
 }
 
-/// The key that holds a hook's file, and the text of that file.
+/// A hook definition stored in the cluster: its key and its YAML text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeySource {
     pub(crate) api: Api,
@@ -74,8 +74,9 @@ pub(crate) struct KeySource {
     pub(crate) text: String,
 }
 
-/// The cluster knows a hook's file by the digest of this text. Settings that were added after 0.3.0 appear only if they are
-/// used, because an upgrade would otherwise look like an edit, which ends a halt.
+/// This output must stay stable, because its digest identifies the hook's definition in rollouts.
+/// Settings added after 0.3.0 appear only if they are used. Otherwise an upgrade would look like an edit of the hook,
+/// and an edit resumes a halted rollout.
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -156,13 +157,13 @@ impl Hook {
         }
     }
 
-    /// Returns its keys on one line, for a table.
+    /// Formats the watched keys on one line, for a table.
     pub(crate) fn format_keys(&self) -> String {
         let subjects = self.subject().with_keys(&self.more_keys);
         Vec::from_iter(subjects.iter().map(Subject::to_string)).join(", ")
     }
 
-    /// Returns the labels of the keys that hold its templates.
+    /// Returns the keys that store the hook's templates (`source-key`), formatted for display.
     pub(crate) fn list_source_keys(&self) -> Vec<String> {
         let keys = self
             .templates
@@ -187,10 +188,10 @@ impl Hook {
     }
 }
 
-/// Something wrong with a hook's file.
+/// A syntax or validation error in a hook file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The line, from 1; none if it is about the file as a whole.
+    /// The 1-based line number, or `None` if the problem concerns the whole file.
     pub line: Option<usize>,
     /// What is wrong at that place in the file.
     pub kind: ProblemKind,
@@ -203,7 +204,7 @@ pub enum ProblemKind {
     Empty,
     /// The YAML is not a mapping.
     NotAMapping,
-    /// The text is not YAML; the parser's message.
+    /// The text is not valid YAML. Holds the parser's error message.
     Yaml(String),
     /// The schema has no such key.
     UnknownKey {
@@ -214,15 +215,15 @@ pub enum ProblemKind {
     },
     /// A required key is missing.
     MissingKey(&'static str),
-    /// A key that this kind of hook does not take.
+    /// A setting that is valid only for the other kind of hook (event or state).
     OtherKind(&'static str, HookKind),
-    /// A value that its key does not take.
+    /// A setting has an invalid value.
     Value {
-        /// The key, with the one inside its value after a dot.
+        /// The setting's name. A nested setting is written with a dot, as in `wait.min`.
         key: String,
-        /// The accepted values.
+        /// A description of the valid values, such as "v2 or v3".
         expected: &'static str,
-        /// The refused value.
+        /// A description of the invalid value, for the error message.
         found: String,
     },
 }
@@ -271,7 +272,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Parse and check the text of a hook's file.
+/// Parses and validates the text of a hook file.
 ///
 /// # Errors
 ///
@@ -312,7 +313,7 @@ pub(super) fn read_mapping(text: &str) -> Result<Node, Vec<Problem>> {
     Ok(node)
 }
 
-/// Returns the parser's message, followed by a common cause that it does not name, such as a tab.
+/// Returns the YAML parser's error message, with a hint if the text shows a common mistake such as a tab.
 fn describe_syntax_error(text: &str, error: Unreadable) -> String {
     let message = error.cause.clone();
     let hint = explain(text, error);
@@ -323,12 +324,12 @@ fn describe_syntax_error(text: &str, error: Unreadable) -> String {
     format!("{message} (line {}: {})", hint.position.line, hint.cause)
 }
 
-/// Checks the mapping of a hook, from a hook file or a cloud-config.
+/// Validates a YAML mapping from a hook file or a cloud-config, and builds the hook.
 pub(crate) fn from_node(mapping: &Node) -> Result<Hook, Vec<Problem>> {
     from_node_in(mapping, Api::default())
 }
 
-/// Checks the mapping of a hook, with another default for `api`.
+/// Validates a YAML mapping and builds the hook, using `default_api` if the mapping does not set `api`.
 pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec<Problem>> {
     let mut fields = Fields {
         mapping,
@@ -345,8 +346,9 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
     Err(problems)
 }
 
-/// Warns of a variable in `key`, and of a `user` or a `mode` that may be indented too far. That is no error, since a script or a
-/// template can end in such a line.
+/// Warns about two likely mistakes. One is a placeholder in `key`, which is never expanded. The other is a `user:`
+/// or `mode:` line that is indented so far that it is part of the preceding value. Such a line is not an error, because a
+/// script or template may really end with it.
 fn find_warnings(hook: &Node) -> Vec<&'static str> {
     const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
     const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";
@@ -465,7 +467,7 @@ impl Fields<'_> {
         }
     }
 
-    /// Reads the keys that apply to all templates. `subjects` is empty if `key` was refused.
+    /// Parses the settings that apply to all templates. `subjects` is empty if the `key` setting is invalid.
     fn read_file_settings(&mut self, subjects: &[Subject]) -> FileSettings {
         let vars = match self.mapping.get("vars") {
             Some(node) if !subjects.is_empty() => {
@@ -494,7 +496,7 @@ impl Fields<'_> {
         }
     }
 
-    /// Reports a rollback that has nothing to restore, or no failure to react to.
+    /// Rejects `on-failure: rollback` if the hook has no templates, or has neither `command` nor `verify`.
     fn check_rollback(&mut self) {
         let has = |name| self.mapping.get(name).is_some();
         let expected = if !has("templates") {
@@ -521,7 +523,7 @@ impl Fields<'_> {
         self.optional(name, field::boolean).unwrap_or(default)
     }
 
-    /// Report the keys that only the other kind of hook takes.
+    /// Rejects the settings that are valid only for the other kind of hook (event or state).
     fn check_kind(&mut self, kind: HookKind) {
         let has_templates = self.mapping.get("templates").is_some();
         let others = HOOK_KEYS.iter().filter(|key| {
@@ -567,7 +569,7 @@ impl Fields<'_> {
         self.report(name, read(self.mapping.get(name)?))
     }
 
-    /// Returns the value of a key, or records its problem.
+    /// Returns the parsed value of the setting `name`. On an error, records the problem and returns `None`.
     fn report<T>(&mut self, name: &str, result: Result<T, Expected>) -> Option<T> {
         match result {
             Ok(value) => Some(value),

@@ -1,4 +1,4 @@
-//! The part of a hook that its host reports, so that `diff` and `apply` can render its stored templates.
+//! The hook settings that a host reports to the cluster, so that `diff` and `apply` can render templates stored in keys.
 //! This module does no I/O.
 
 use super::file::Hook;
@@ -6,7 +6,7 @@ use super::template::{Syntax, TemplateText};
 use crate::fleet::report::inputs::{StoredTemplate, TemplateInputs};
 
 impl Hook {
-    /// Returns the inputs of its templates; none if it has no templates.
+    /// Returns the settings needed to render the hook's templates elsewhere, or `None` if the hook has no templates.
     pub(crate) fn to_template_inputs(&self) -> Option<TemplateInputs> {
         if self.templates.is_empty() {
             return None;

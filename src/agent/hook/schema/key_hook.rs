@@ -6,10 +6,10 @@ use crate::api::Api;
 use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use crate::yaml::node::Node;
 
-/// The largest length of a name, which becomes part of file names and of the cluster's records.
+/// The maximum length of a hook's name, which is used in file names and stored in the cluster.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The reason why a key holds no valid hook. It quotes no value.
+/// The reason why a key does not hold a valid hook definition. The message never quotes a setting's value.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KeyHookError {
     #[error("the name {} is reserved; rename the key", SOURCE_NAME)]
@@ -31,7 +31,7 @@ pub(crate) enum KeyHookError {
     LocalSource(usize),
 }
 
-/// Parses the value of a key.
+/// Parses and validates the hook definition `value`, which is stored in `key`.
 pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, KeyHookError> {
     let name = to_hook_name(key);
     if name == SOURCE_NAME {
@@ -45,7 +45,8 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
     let mapping = read_mapping(text).map_err(KeyHookError::Content)?;
     let mut hook = from_node_in(&mapping, api).map_err(KeyHookError::Content)?;
 
-    // Require the keyspace that stores the hook, because one change cannot update a hook and keys in different keyspaces.
+    // Require the hook to watch the keyspace that stores its definition. Otherwise, the definition and the watched keys
+    // could not be updated in a single change.
     if let Some(node) = mapping.get("api")
         && hook.api != api
     {
@@ -79,13 +80,13 @@ impl KeySource {
         parse_key_hook(self.api, &self.key, self.text.as_bytes())
     }
 
-    /// Returns its key as messages and tables show it.
+    /// Returns the key that stores the definition, formatted for display.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)
     }
 }
 
-/// Describes problems on one line. The refused values are left out, because the cluster logs the text.
+/// Describes `problems` on one line. Omits the invalid values, because they may be secret and the cluster logs this text.
 pub(super) fn describe_problems(problems: &[Problem]) -> String {
     let texts = problems.iter().map(|problem| {
         let line = problem.line.unwrap_or(1);

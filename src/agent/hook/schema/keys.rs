@@ -1,18 +1,18 @@
-//! The keys of a hook, for hook files, cloud-configs, the help and the man page.
+//! The table of hook settings (YAML keys), shared by hook files, cloud-configs, the help and the man page.
 //!
-//! A key is one row here, and one field of `Hook` or `Template`.
+//! Each setting has one row here, and one field in `Hook` or `Template`.
 
 use HookKind::{Any, Events, State};
 use Shape::{Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variables};
 
-/// One key of the schema.
+/// The description of one setting in a hook file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HookKey {
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,
     /// The key's default value, or an example if it has no default.
     pub(crate) value: &'static str,
-    /// Whether `value` is the default.
+    /// Whether `value` is the default rather than an example.
     pub(crate) is_default: bool,
     /// The help text, including the unit of the value.
     pub(crate) help: &'static str,
@@ -20,11 +20,11 @@ pub(crate) struct HookKey {
     pub(crate) of: HookKind,
 }
 
-/// The type of a value, by which the YAML 1.1 of a cloud-config is converted to a hook file.
+/// The type of a setting's value. It guides the conversion from a cloud-config (YAML 1.1) to a hook file (YAML 1.2).
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Shape {
     Text,
-    /// A text, or a list of them.
+    /// A string or a list of strings.
     Texts,
     Switch,
     Number,
@@ -40,10 +40,10 @@ pub(crate) enum Shape {
     Templates,
 }
 
-/// The kind of a hook.
+/// The kinds of hook to which a setting can apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HookKind {
-    /// Any hook.
+    /// Both event hooks and state hooks.
     Any,
     /// A hook that runs its command for each change.
     Events,
@@ -51,7 +51,7 @@ pub enum HookKind {
     State,
 }
 
-/// The keys of a hook, in the order they are shown. `key` is required, and `command` without `templates`.
+/// The top-level settings of a hook, in display order. `key` is required. `command` is required unless `templates` is set.
 #[rustfmt::skip]
 pub(crate) const HOOK_KEYS: &[HookKey] = &[
     example(Any, "key", Texts, "/services", "Key to watch (required). With templates or once it may be a list, whose first key names \
@@ -104,14 +104,14 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         the longest delay after a change (max), in seconds or with a unit."),
 ];
 
-/// The keys of `rollout`.
+/// The settings nested under `rollout`.
 const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];
 pub(super) const AT_ONCE: &str = "at-once";
 
-/// The keys of `wait`.
+/// The settings nested under `wait`.
 pub(super) const WAIT_KEYS: &[(&str, Shape)] = &[("min", Number), ("max", Number)];
 
-/// The keys of an item of `templates`. `dest` is required, and one of `source`, `inline` and `source-key`.
+/// The settings of each item in `templates`. An item needs `dest`, and one of `source`, `inline` and `source-key`.
 #[rustfmt::skip]
 pub(crate) const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     example(State, "source", Text, "app.conf", "Path of the template, absolute or relative to the directory of the hooks."),
@@ -131,12 +131,11 @@ pub(crate) const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     default(State, "create-dirs", Switch, "false", "Create the missing directories of dest and check-dir, with mode 0755."),
 ];
 
-/// Returns the names of keys.
 pub(super) fn names(keys: &[HookKey]) -> Vec<&'static str> {
     keys.iter().map(|key| key.name).collect()
 }
 
-/// Creates a key whose value is an example.
+/// Describes a setting that has no default, with an example value for the help.
 const fn example(
     of: HookKind,
     name: &'static str,
@@ -154,7 +153,7 @@ const fn example(
     }
 }
 
-/// Creates a key with its default.
+/// Describes a setting that has a default value.
 const fn default(
     of: HookKind,
     name: &'static str,

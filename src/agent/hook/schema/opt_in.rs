@@ -1,4 +1,4 @@
-//! The file with which a host opts in to hooks from keys.
+//! The `hooks-from` opt-in file, which lists the key prefixes from which a host loads hook definitions.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use super::key_hook::{KeyHookError, describe_problems};
 use crate::agent::hook::subject::{Api, is_clean};
 use crate::fleet::hook_keys::{HookPrefixes, SOURCE_NAME};
 
-/// The name of the file in the directory of the hooks.
+/// The name of the opt-in file in the hook directory.
 pub(crate) const OPT_IN_FILE: &str = SOURCE_NAME;
 
-/// The content of the file, for messages.
+/// An example of a valid opt-in file, for error messages.
 const EXAMPLE: &str = "`prefixes: [/hooks/all, /hooks/web]`";
 
-/// A mistake in the file. Each number is a line.
+/// An error in the `hooks-from` opt-in file. Each `usize` field is a line number.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OptInError {
     #[error("{}; write {example}", describe_problems(.0), example = EXAMPLE)]
@@ -30,7 +30,7 @@ pub(crate) enum OptInError {
 }
 
 impl OptInError {
-    /// Describes a wrong value of a generated file, whose line numbers mean nothing to the user.
+    /// Formats the error, omitting the line number of an invalid value. Used for generated files, which the user never sees.
     pub(crate) fn describe_without_line(&self) -> String {
         if let Self::Value(_, expected, found) = self {
             format!("expected {expected}, found {found}")
@@ -40,7 +40,7 @@ impl OptInError {
     }
 }
 
-/// The reason why a host cannot use its opt-in, or the hooks that it has stored.
+/// A failure to load the `hooks-from` opt-in file, or the saved copies of the hooks defined in keys.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SourceError {
     #[error("{0}")]
@@ -63,7 +63,7 @@ pub(crate) enum SourceError {
     Unverified,
 }
 
-/// Parses the file.
+/// Parses the text of a `hooks-from` opt-in file.
 pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
     let mapping = read_mapping(text).map_err(OptInError::Syntax)?;
     if let Some(key) = mapping.other_keys(&["api", "prefixes"]).next() {
@@ -100,7 +100,7 @@ pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
     Ok(HookPrefixes { api, prefixes })
 }
 
-/// Reads the file from a directory of hooks. Returns none if the host has not opted in.
+/// Reads the `hooks-from` opt-in file in the hook `directory`. Returns `None` if the host has not opted in.
 pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, SourceError> {
     let path = directory.join(OPT_IN_FILE);
     if !path.try_exists().unwrap_or(true) {
@@ -119,7 +119,6 @@ pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, Sour
     }
 }
 
-/// Returns whether a key is below a prefix.
 pub(in crate::agent::hook) fn is_below(key: &str, prefix: &str) -> bool {
     key.strip_prefix(prefix)
         .is_some_and(|rest| rest.starts_with('/'))

@@ -4,19 +4,19 @@ use super::field::{Expected, as_name, as_str, expected, require};
 use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
 
-/// The keys that need `templates`.
+/// The settings that are valid only in a hook with `templates`.
 pub(super) const NAMES: [&str; 4] = ["vars", "strict", "check", "drift"];
 
 /// The placeholder for the host's name in `vars`.
 pub(crate) const HOST: &str = "${host}";
 
-/// Maximum number of documents in `vars`.
+/// The maximum number of keys that the `vars` setting may list.
 const VARS_MAX: usize = 64;
 
 /// The values of `vars`, `strict`, `check` and `drift`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FileSettings {
-    /// The documents with variables. A later one overrides an earlier one.
+    /// The keys whose values define template variables. Later keys override earlier keys.
     pub(crate) vars: Vec<VarsKey>,
     /// Whether a type mistake in a template is an error.
     pub(crate) is_strict: bool,
@@ -31,16 +31,16 @@ pub(crate) enum OnDrift {
     /// Write the file again, and run the command.
     #[default]
     Restore,
-    /// Leave the file until the hook's own result changes.
+    /// Report the edit, and keep the edited file until the rendered content changes.
     Report,
 }
 
-/// An item of `vars`: a key as the store spells it, which may contain `${host}`.
+/// A normalized key from the `vars` setting. It may contain the placeholder `${host}`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VarsKey(String);
 
 impl VarsKey {
-    /// Returns the key with its placeholder.
+    /// Returns the key without expanding `${host}`.
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }

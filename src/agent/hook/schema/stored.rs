@@ -1,4 +1,4 @@
-//! The hooks that a host has last accepted from keys: `hooks-from.json` in the state directory.
+//! The local copies of the hook definitions that a host has loaded from keys: `hooks-from.json` in the state directory.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -17,10 +17,10 @@ const FORMAT: u32 = 1;
 
 const FILE: &str = "hooks-from.json";
 
-/// Accepted hooks by name.
+/// The saved hook definitions, by hook name.
 pub(in crate::agent::hook) type StoredHooks = BTreeMap<String, StoredHook>;
 
-/// A valid hook of a proven author.
+/// The local copy of a hook definition from a key. It is saved only if it is valid and its writer is trusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::agent::hook) struct StoredHook {
     #[serde(flatten)]
@@ -49,7 +49,7 @@ impl StoredHook {
     }
 }
 
-/// Returns the hooks that a host with this directory of hooks and this state directory takes from keys.
+/// Returns the hooks saved in the `state` directory whose keys are still covered by the opt-in file in `directory`.
 pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,
@@ -67,7 +67,7 @@ pub(crate) fn read_key_hooks(
     Ok(hooks)
 }
 
-/// Reads the file, which must be as well protected as a hook's file.
+/// Reads `hooks-from.json`. Fails if another user could modify it, because it defines commands to run.
 pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, SourceError> {
     let path = to_path(state);
     let bytes = match std::fs::read(&path) {
@@ -86,7 +86,7 @@ pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, SourceEr
     }
 }
 
-/// Replaces the file durably.
+/// Replaces `hooks-from.json` with `hooks`, and syncs it to disk.
 pub(in crate::agent::hook) fn save(state: &Path, hooks: &StoredHooks) -> io::Result<()> {
     if hooks.is_empty() {
         return atomic_file::remove_if_exists(&to_path(state));

@@ -14,7 +14,7 @@ const PATH: &str = "{{path}}";
 
 const SOURCE_KEY: &str = "source-key";
 
-/// The keys of a template, for messages.
+/// The description of a valid template, for error messages.
 const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `source-key`, and perhaps `syntax`, `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
 
 /// A file that is rendered from a template.
@@ -23,19 +23,20 @@ pub(crate) struct Template {
     pub(crate) text: TemplateText,
     /// The absolute path of the rendered file.
     pub(crate) dest: PathBuf,
-    /// The permissions; none to keep those of the file.
+    /// The permissions of the rendered file, or `None` to keep the existing file's permissions.
     pub(crate) mode: Option<u32>,
-    /// `USER`, `USER:GROUP` or `:GROUP`, by name or number; none to keep those of the file.
+    /// The owner as `USER`, `USER:GROUP` or `:GROUP`, by name or ID. `None` keeps the existing file's owner.
     pub(crate) owner: Option<String>,
     pub(crate) check: Option<Check>,
-    /// The directory in which the check sees the new file; none for that of `dest`.
+    /// The directory in which the new file is staged for the check command. Defaults to the directory of `dest`.
     pub(crate) check_dir: Option<PathBuf>,
     /// Whether missing directories are created.
     pub(crate) creates_dirs: bool,
     pub(crate) syntax: Syntax,
 }
 
-/// This text is part of the hook's digest, so `syntax`, which 0.3.0 lacks, appears only if it is used.
+/// This output is part of the hook's digest. `syntax` was added after 0.3.0, so it is printed only if it is used, which
+/// keeps the digest stable across an upgrade.
 impl fmt::Debug for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -75,7 +76,7 @@ pub(crate) enum Syntax {
     Ansible,
 }
 
-/// The source of a template.
+/// The place where a template's text is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TemplateText {
     /// A template file. A relative path starts at the hook directory.
@@ -149,7 +150,7 @@ pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
     templates.collect()
 }
 
-/// Spells each `source-key` as the store does, and checks that the hook watches it. `node` is the list of the templates.
+/// Normalizes each `source-key`, and checks that the hook watches it. `node` is the `templates` list, for error positions.
 pub(super) fn resolve_keys(
     templates: &mut [Template],
     node: &Node,

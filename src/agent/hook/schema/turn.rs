@@ -5,14 +5,14 @@ use std::time::Duration;
 use super::field::{Expected, as_name, as_str, expected, require};
 use crate::yaml::node::{Node, Value};
 
-/// The limits of `services`, which the cluster enforces too.
+/// The maximum number of names in `services`, and the maximum length of each name. The cluster enforces the same limits.
 const SERVICES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
 
 /// The values of `services`, `withdraw`, `verify-timeout`, `follower` and `show-output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TurnSettings {
-    /// The sorted names of the affected services. Without them, all services of the host are affected.
+    /// The sorted names of the services that the hook affects. `None` means all services of the host.
     pub(crate) services: Option<Vec<String>>,
     pub(crate) withdraws: bool,
     pub(crate) verify_timeout: Option<Duration>,
@@ -20,7 +20,7 @@ pub(crate) struct TurnSettings {
     pub(crate) show_output: ShowOutput,
 }
 
-/// The users who may read the output of a failed step on other hosts.
+/// The `show-output` setting: which users may read a failed command's output from other hosts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ShowOutput {
     #[default]

@@ -3,7 +3,8 @@
 use super::file::Hook;
 
 impl Hook {
-    /// Returns its warnings. Unlike the field `warnings`, this list is no part of the hook's digest, so it can grow.
+    /// Returns all warnings about the hook. Add new warnings here, because the `warnings` field is part of the hook's digest
+    /// and must stay stable across releases.
     pub(crate) fn list_warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.warnings.iter().copied().map(String::from).collect();
 

@@ -1,4 +1,4 @@
-//! The task that reads the hook keys after each change. It sends nothing while they are unchanged and readable.
+//! The task that rereads the keys holding hook definitions whenever they change. It polls only after a failed read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::util::backoff::Backoff;
 /// The retry delays after a failed read. Polling is needed because no event signals a new permission or cluster version.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
-/// The hook keys at one moment, and the id of their cluster.
+/// A snapshot of the keys that hold hook definitions, with the ID of their cluster.
 pub(super) struct Snapshot {
     pub(super) keys: HookKeys,
     pub(super) cluster: String,

@@ -1,4 +1,4 @@
-//! `hooks-from`: the keys below some prefixes as a second source of hook files.
+//! `hooks-from`: loads hook definitions from the keys below configured prefixes, in addition to the local hook files.
 //!
 //! `fetcher` reads the keys, and `selection` decides which hooks to run. A hook is saved on disk before it runs, and stays
 //! there until it has ended, so that a crash cannot lose its rollback.
@@ -134,7 +134,7 @@ impl KeyHooks {
                     self.snapshot = Some(snapshot);
                     self.fetch_error = None;
                 }
-                // Keep the earlier error during an outage, because a refusal may still apply.
+                // Do not let an outage overwrite an earlier error, such as a denied permission, which may still apply.
                 Err(HookKeysError::Unavailable(_)) if self.fetch_error.is_some() => {}
                 Err(error) => self.fetch_error = Some(error),
             },
@@ -155,7 +155,8 @@ impl KeyHooks {
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
-            // Require a verified endpoint even for a saved hook, because the keys that it renders into units can grant root.
+            // Require a verified endpoint even for a saved hook. A fake server could otherwise gain root through the values
+            // that the hook renders, for example into systemd units.
             let hook = if is_verified {
                 stored.parse()
             } else {
@@ -188,7 +189,8 @@ impl KeyHooks {
 
         for name in &ended {
             self.saved.remove(name);
-            // Delete an event hook's position, so that it does not replay missed changes if re-added. State hooks have none.
+            // Delete an event hook's state file, so that the hook does not replay missed changes if it is added again.
+            // State hooks have no file of this name.
             let _ = std::fs::remove_file(self.state.join(format!("{name}.state")));
         }
 
@@ -277,7 +279,7 @@ impl KeyHooks {
             .or_else(|| self.save_error.clone())
     }
 
-    /// Returns the reason why the present value of a hook's key does not replace the running version.
+    /// Returns why the definition now stored in the hook's key cannot replace the running definition.
     pub(super) fn find_obstacle(&self, name: &str) -> Option<String> {
         let mut rejected = self.selection.rejected.iter();
         if let Some(hook) = rejected.find(|hook| to_hook_name(&hook.key) == name) {

@@ -95,7 +95,8 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
         .map_err(|error| (Rejection::Invalid, error.to_string()))
 }
 
-/// Returns whether a hook is missing because nobody has applied its prefix to a new cluster yet.
+/// Returns whether `hook` comes from a previous cluster, and the new cluster has no trusted hook below its prefix yet.
+/// Such a hook was lost with the old cluster, rather than deliberately removed.
 fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
     let is_applied = |prefix: &String| {
         let mut keys = snapshot.keys.keys.iter();

@@ -45,7 +45,7 @@ pub(crate) struct HookStatus {
     /// The key that holds the hook's definition, formatted for display. `None` for a hook defined in a local file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
-    /// Whether the hook's definition in the `source` key has changed, so that this version applies nothing.
+    /// Whether the definition in the `source` key has changed since the hook started. An outdated hook applies no changes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_outdated: bool,
     /// The reason why the new definition in the `source` key cannot replace the running hook.
@@ -155,7 +155,7 @@ pub(crate) struct Failing {
     pub(crate) tries: u64,
     /// The time of the first of the consecutive failures.
     pub(crate) since: u64,
-    /// Whether the failure occurred in a rollout of keys or of the hook file, so that the rollout's record also shows the cause.
+    /// Whether the failure occurred in a rollout. If so, the rollout's status in the cluster also shows the cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_in_rollout: bool,
 }

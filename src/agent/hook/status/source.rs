@@ -8,7 +8,7 @@ use crate::agent::hook::schema::opt_in::{is_below, read_opt_in};
 use crate::fleet::hook_keys::{HookSource, Rejection};
 use crate::fleet::report::Item;
 
-/// Returns a message for the source's own error, if any, and for each hook definition that it rejected.
+/// Returns a message for each problem of `hooks-from`: any general error, and each rejected hook definition.
 pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
     let rejections = source
         .rejected

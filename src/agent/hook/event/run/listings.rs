@@ -63,7 +63,7 @@ impl Run {
             .is_of_another(self.client.cluster_id().as_deref())
     }
 
-    /// Records the cluster of the last response, if the ledger has none.
+    /// Stores the cluster ID from the client's last response in the ledger, unless the ledger already has an ID.
     pub(super) fn note_cluster(&mut self) {
         if self.ledger.cluster().is_none() {
             self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());
@@ -108,7 +108,7 @@ impl Run {
         self.lookout.set_coverage(listing.coverage);
     }
 
-    /// Queues the changes that have become readable since the watch passed their index.
+    /// Queues the past changes that the watch skipped for lack of read permission, and that `listing` now reveals.
     pub(super) fn audit(&mut self, listing: Result<Listing, ReadError>) {
         self.needs_audit = false;
         let handled = self.ledger.handled();

@@ -52,7 +52,7 @@ pub(crate) enum RunError {
     Signal(std::io::Error),
 }
 
-/// The source of changes.
+/// The way in which the event loop gets its next changes: from a watch, from a full read, or after a retry delay.
 enum Source {
     Watch(Watch),
     /// A full read of the keys, due once all pending changes are handled. Holds the member's oldest retained index, if known.

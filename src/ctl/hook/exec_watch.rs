@@ -12,7 +12,7 @@ use crate::agent::hook::{Api, CommandSpec, OnFailure, Plan, Rules, Subject, run_
 use crate::ctl::{Exit, GlobalOptions, args, global, number};
 use crate::util::duration::Unit;
 
-/// The flags that 0.4 did not have.
+/// The flags that `exec-watch` did not have in etcdctl 0.4.
 const NEWER: [&str; 10] = [
     "api",
     "concurrency",
@@ -91,7 +91,7 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// Watch a key and run the command for each change.
+/// Watches a key and runs the command for each change.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     // Clear the request timeout, because here --timeout limits the command instead.
     let global = GlobalOptions {

@@ -23,7 +23,7 @@ struct Accept {
     names: Vec<String>,
 }
 
-/// Returns the command line.
+/// Returns the definition of `etcdctl hook accept`.
 pub(crate) fn command() -> Command {
     Accept::command()
 }

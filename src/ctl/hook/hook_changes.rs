@@ -1,4 +1,4 @@
-//! The effect of a change of keys on the files of this host, for `etcdctl diff --render`.
+//! A preview of how key changes would alter this host's rendered files, for `etcdctl diff --render`.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::indent_safely;
 use crate::fleet::hook_keys::to_hook_name;
 
-/// Returns the differences that a change would make to the files of this host's hooks. Fails if a template would.
+/// Describes how `changes` would alter the files that this host's hooks render. Fails if a template cannot be rendered.
 pub(crate) async fn render_changes(
     session: &Session,
     directory: &Path,
@@ -67,7 +67,7 @@ pub(crate) async fn render_changes(
     Ok(text)
 }
 
-/// Adds the hooks that this host has from keys, in the versions that the change leaves.
+/// Adds this host's hooks that are defined in keys, with the definitions that they would have after `changes`.
 fn add_changed_key_hooks(
     hooks: &mut HookDirectory,
     api: Api,

@@ -16,8 +16,8 @@ use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
 
-/// Check the files of these hooks, and render their templates from the keys if a member can be reached. With
-/// `must_render`, keys that cannot be read are an error. `errors` are those that were found before.
+/// Validates the hook files, and renders their templates from the current keys if a member is reachable.
+/// With `must_render`, unreadable keys are an error. `errors` holds the errors that the caller has already found.
 ///
 /// # Errors
 ///
@@ -100,7 +100,8 @@ pub(crate) fn check(
     }
 }
 
-/// Renders hooks from the current keys, which prints their warnings. Returns the reasons why keys could not be read.
+/// Renders each hook from the current keys, printing its warnings and adding template errors to `errors`.
+/// Returns the connection and read errors that caused hooks to be skipped.
 async fn render_each(
     global: &GlobalOptions,
     plans: &[StatePlan],
@@ -129,7 +130,7 @@ async fn render_each(
     skipped
 }
 
-/// Prints the possible type mistakes of a hook whose keys cannot be read.
+/// Prints likely type errors in a hook's templates. This is the fallback when its keys cannot be read for rendering.
 fn print_guesses(plan: &StatePlan) {
     for guess in guess_type_mistakes(plan) {
         print_line(Some(&plan.name), &format!("note: {guess}"));
@@ -183,11 +184,11 @@ fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
     errors
 }
 
-/// Print how the files of these hooks would change.
+/// Prints how the rendered files of these hooks would change.
 ///
 /// # Errors
 ///
-/// A file of a hook was refused, a template cannot be rendered, or no member can be reached.
+/// A hook file is invalid or unsafe, a template cannot be rendered, or no member is reachable.
 pub(crate) fn print_differences(
     global: &GlobalOptions,
     hooks: &HookDirectory,
@@ -260,7 +261,8 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
     })
 }
 
-/// Warns of each hook that has no keys while the other keyspace or spelling has some. An outage is not reported.
+/// Warns about each hook that finds no keys, but would with the other API or a different leading slash.
+/// Prints nothing if the cluster is unreachable.
 fn warn_of_keys_elsewhere(
     global: &GlobalOptions,
     subjects: &[(&String, Subject)],
@@ -283,7 +285,7 @@ fn warn_of_keys_elsewhere(
     })
 }
 
-/// Opens a session. Only v2 hooks need the list of members, which etcd may not serve.
+/// Opens a session. Fetches the member list only for v2 hooks, because upstream etcd may not serve that list.
 async fn open(global: &GlobalOptions, plans: &[StatePlan]) -> Result<Session, Exit> {
     if plans.iter().any(|plan| plan.subject.api == Api::V2) {
         return Session::open(global).await;

@@ -40,7 +40,7 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// Print the hook for a resource, and what was not converted.
+/// Converts a confd template resource to a hook and prints it, with remarks about anything that could not be converted.
 pub(crate) fn run(matches: &ArgMatches) -> Result<(), Exit> {
     let file = matches
         .get_one::<PathBuf>("file")

@@ -30,7 +30,7 @@ pub(crate) fn command() -> Command {
         )
 }
 
-/// Print or write the metrics of the hooks in a state directory.
+/// Prints the metrics of the hooks in the state `directory`, or writes them to a file.
 pub(crate) fn run(matches: &ArgMatches, directory: &Path) -> Result<(), Exit> {
     let (hooks, backup) = hook_status::read(directory)?;
     let text = encode(&hooks, backup, status::now());

@@ -1,4 +1,4 @@
-//! `etcdctl hook new`: a commented file to start from.
+//! `etcdctl hook new`: creates a commented example hook file.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -80,7 +80,7 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// Write the file of a new hook in this directory.
+/// Writes an example hook file for the user to edit.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

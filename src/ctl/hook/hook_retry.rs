@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::agent::hook::request_retry;
 use crate::ctl::{Exit, GlobalOptions, args};
 
-/// Returns the command line.
+/// Returns the definition of `etcdctl hook retry`.
 pub(crate) fn command() -> Command {
     Command::new("retry")
         .about("Let a hook of this host try the state again that it has rolled back.")
@@ -21,7 +21,7 @@ pub(crate) fn command() -> Command {
         )
 }
 
-/// Asks a hook with this state directory for another try.
+/// Asks the named hook to try applying its keys again. `directory` is the state directory.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

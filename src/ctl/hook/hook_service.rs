@@ -1,4 +1,4 @@
-//! Running watches with commands until a signal: what `exec-watch` and `hook run` share.
+//! The connection setup, signal handling and logging that `exec-watch` and `hook run` share.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -18,15 +18,15 @@ use crate::yaml::report::escape_controls;
 pub(crate) enum ConnectRetry {
     /// Exit with the connection error.
     Never,
-    /// Start the watches, which retry and report that they wait.
+    /// Start the watches anyway. They keep retrying, and report their status as waiting.
     UntilReached,
 }
 
-/// Connect to the cluster, and do `work` until it ends with an exit code.
+/// Connects to the cluster, and runs `work` until it returns an exit code.
 ///
 /// # Errors
 ///
-/// No runtime or signal handlers; no member reachable with [`ConnectRetry::Never`]; the error of `work`.
+/// The runtime or signal handlers cannot be set up, no member is reachable with [`ConnectRetry::Never`], or `work` fails.
 pub(crate) fn serve<W>(
     global: &GlobalOptions,
     uses_v2: bool,
@@ -87,7 +87,7 @@ async fn connect(
     }
 }
 
-/// Print a line for people to stderr.
+/// Prints a log line to stderr, prefixed with the hook's name if one is given.
 pub(crate) fn print_line(hook: Option<&str>, text: &str) {
     // Escape control characters, because the text may quote keys and values.
     let text = escape_controls(text);

@@ -22,7 +22,7 @@ pub(crate) fn command() -> Command {
         .after_help("Example: etcdctl hook status -o json")
 }
 
-/// Print the statuses in a state directory.
+/// Prints the status of each hook that has a status file in the state `directory`.
 pub(crate) fn run(global: &GlobalOptions, directory: &Path) -> Result<(), Exit> {
     let (hooks, backup) = read(directory)?;
     let now = status::now();
@@ -36,7 +36,7 @@ pub(crate) fn run(global: &GlobalOptions, directory: &Path) -> Result<(), Exit> 
     Ok(output::print(&text)?)
 }
 
-/// Reads the statuses in a state directory, and that of the backups if this user may.
+/// Reads the hook statuses in the state `directory`. Also returns the backup status, if it exists and is readable.
 pub(crate) fn read(directory: &Path) -> Result<(Statuses, Option<BackupStatus>), Exit> {
     let backup = BackupStatus::read().ok().flatten();
     match status::read_all(directory) {

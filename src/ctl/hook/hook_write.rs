@@ -11,10 +11,10 @@ use super::key_hooks::to_verified_client;
 use crate::agent::hook::{HookDirectory, HookPlan, OnceError, StatePlan, write_once};
 use crate::ctl::{Exit, GlobalOptions, args};
 
-/// The default of `--wait`, which ends before the 90 s that systemd allows for a start.
+/// The default for `--wait`, chosen to be shorter than systemd's default start timeout of 90 s.
 const WAIT_SECONDS: u64 = 60;
 
-/// The largest effective `--wait`, so that a deadline can be computed.
+/// The cap on `--wait`, which keeps the deadline from overflowing.
 const WAIT_SECONDS_MAX: u64 = 1 << 30;
 
 const ABOUT: &str = "Write the files of hooks once and exit, as for ExecStartPre=.";
@@ -26,7 +26,7 @@ exist. For a hook with rollout or on-failure: rollback, it writes the first file
 Exits with 0 if the files are in place, with 1 if a template or a check fails, and with 5 if the files are still missing \
 after --wait.";
 
-/// Returns the command line.
+/// Returns the definition of `etcdctl hook write`.
 pub(super) fn command() -> Command {
     Command::new("write")
         .about(ABOUT)
@@ -61,7 +61,7 @@ pub(super) fn run(
     let seconds = matches.get_one("wait").copied().unwrap_or(WAIT_SECONDS);
     let deadline = Instant::now() + Duration::from_secs(seconds.min(WAIT_SECONDS_MAX));
 
-    // Do not ask for the list of members first, because files that are in place need no cluster.
+    // Skip member discovery, so that the command succeeds without a cluster if the files are already in place.
     let needs_members = false;
     serve(
         global,

@@ -1,4 +1,4 @@
-//! The hooks from keys in `etcdctl hook`. The commands use the copies that the hook service has accepted.
+//! Support in `etcdctl hook` for hooks defined in keys. The subcommands read the local copies that the hook service saved.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::ctl::GlobalOptions;
 use crate::ctl::session::Session;
 use crate::fleet::hook_keys::SOURCE_NAME;
 
-/// Adds the hooks from keys to those of a directory, or warns that they cannot be read.
+/// Adds the saved copies of the hooks defined in keys to `hooks`. Prints a warning if the copies cannot be read.
 pub(super) fn add(hooks: &mut HookDirectory, state: &Path) {
     match read_key_hooks(hooks.path(), state) {
         Ok(key_hooks) => hooks.add_key_hooks(key_hooks),
@@ -22,7 +22,8 @@ pub(super) fn add(hooks: &mut HookDirectory, state: &Path) {
     }
 }
 
-/// Returns the errors of the opt-in and of the keys that the hook service has rejected, and prints the warnings.
+/// Returns the errors in the `hooks-from` opt-in file, or the hook service's errors in loading hooks from keys.
+/// Prints lesser problems as warnings.
 pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
     match read_opt_in(directory) {
         Ok(Some(_)) => {}
@@ -54,9 +55,10 @@ pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
     Vec::new()
 }
 
-/// Returns a client with only the verified endpoints of another one, if it has any.
+/// Returns a new client that uses only the verified endpoints of `client`, or `None` if there are none.
 ///
-/// The default endpoints include a plain port, which any local user can bind while the daemon is down.
+/// The default endpoints include a plain HTTP port. While the daemon is down, any local user could bind that port and
+/// serve forged hooks.
 pub(super) fn to_verified_client(global: &GlobalOptions, client: &Client) -> Option<Arc<Client>> {
     let members = client.list_verified_endpoints();
     if members.is_empty() {

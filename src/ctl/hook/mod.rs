@@ -31,16 +31,16 @@ pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
 pub(crate) use template_findings::{ChangedHooks, check_template_keys};
 
-/// The directory of hooks.
+/// The default directory of hook files.
 pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";
 
 /// The directory of state files, unless systemd sets `STATE_DIRECTORY`.
 pub(super) const STATE_DIRECTORY: &str = "/var/lib/etcd-hooks";
 
-/// The width of the names of keys with their values; a longer one has a line of its own.
+/// The width of the help column that shows each setting and its value. A longer entry gets a line of its own.
 const NAME_WIDTH: usize = 26;
 
-/// The width of the descriptions of keys, so that their lines fit a terminal of 80 columns.
+/// The width of the help column that describes each setting, chosen to fit an 80-column terminal.
 const HELP_WIDTH: usize = 50;
 
 /// Generates the help text for hook files from the schema.
@@ -166,7 +166,6 @@ fn directory_option() -> Arg {
         .help("Directory of the hooks.")
 }
 
-/// Returns the option `--api`.
 fn api_option(help: &'static str) -> Arg {
     args::option("api", "API", help)
         .value_parser(Api::NAMES)
@@ -190,7 +189,7 @@ fn state_option() -> Arg {
         ))
 }
 
-/// Execute one of the subcommands.
+/// Runs the selected subcommand of `etcdctl hook`.
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
         Some(("check", matches)) => {
@@ -256,7 +255,7 @@ fn open_directory(matches: &ArgMatches) -> Result<HookDirectory, Exit> {
     HookDirectory::open(directory(matches)).map_err(|error| Exit::plain(1, error.to_string()))
 }
 
-/// Returns the hooks of the directory, and those from keys.
+/// Opens the hook directory, and adds the saved copies of the hooks defined in keys.
 fn open_all(matches: &ArgMatches, state: &Path) -> Result<HookDirectory, Exit> {
     let mut hooks = open_directory(matches)?;
     key_hooks::add(&mut hooks, state);
@@ -367,7 +366,8 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            // Without a verified endpoint, the client itself refuses to read hooks, and says why.
+            // Fall back to the ordinary client if no endpoint is verified. This is safe, because that client then refuses
+            // to read hook definitions, with an error that explains why.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

@@ -1,4 +1,4 @@
-//! The errors and warnings about templates that `etcdctl diff` and `etcdctl apply` print. They contain no values.
+//! The errors and warnings about templates that `etcdctl diff` and `etcdctl apply` print. They never quote a key's value.
 
 use std::collections::BTreeSet;
 
@@ -11,16 +11,16 @@ use crate::fleet::history::WantedKeys;
 use crate::fleet::report::TemplateUse;
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate, TemplateInputs};
 
-/// The warnings that a command has printed.
+/// The warnings printed so far, kept to avoid repeating them.
 #[derive(Default)]
 pub(crate) struct ShownWarnings(BTreeSet<String>);
 
-/// The hooks in the keys that a change writes or removes.
+/// The hooks whose definitions are stored in keys that the pending change writes or removes.
 #[derive(Default)]
 pub(crate) struct ChangedHooks {
-    /// The name and the host of each hook whose report the change outdates.
+    /// The changed hooks, as (hook name, host name). What these hosts have reported describes the old definitions.
     pub(crate) replaced: BTreeSet<(String, String)>,
-    /// The new versions that have templates.
+    /// The new definitions of the changed hooks. Hooks without templates are omitted.
     pub(crate) new: Vec<RenderingHook>,
 }
 
@@ -30,7 +30,7 @@ impl ChangedHooks {
     }
 }
 
-/// Prints the warnings about the hooks of a keys file.
+/// Checks the templates of the hooks that watch the keys in `wanted`, as they would be after `changes`, and prints warnings.
 ///
 /// # Errors
 ///
@@ -66,7 +66,8 @@ pub(crate) async fn check_template_keys(
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 
-            // Agents before 0.4.0 report no inputs, and neither does a host that is down since the members started.
+            // Guess the hook's inputs if no host has reported them. Releases before 0.4.0 do not report inputs, and there is
+            // no report from a host that has been down since the members started.
             let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
             if !templates.any(|template| template.key == used.key)
                 && let Some(hook) = guess_hook(used, wanted)
@@ -83,9 +84,10 @@ pub(crate) async fn check_template_keys(
 }
 
 impl ShownWarnings {
-    /// Prints the warnings that hosts have reported since. Only they can check a template that is not in a key.
+    /// Prints the warnings that hosts have reported and that were not printed yet.
+    /// A template in a local file can be checked only by its host, so its warnings arrive after the change is applied.
     pub(crate) async fn print_new(mut self, session: &Session, wanted: &WantedKeys) {
-        // Ignore errors, because warnings change no exit status.
+        // Ignore errors, because a failure to fetch warnings must not change the exit status.
         let mut review = Review::new(&session.client, &[], session.hides_values());
         for hook in fetch_hooks(session, wanted).await.unwrap_or_default() {
             add_reported(&mut review, &hook, false);
@@ -119,7 +121,7 @@ impl ShownWarnings {
     }
 }
 
-/// Fetches the hooks that have a key at, above or below a prefix of the file.
+/// Fetches the reported hooks whose watched keys overlap a prefix in `wanted`.
 async fn fetch_hooks(session: &Session, wanted: &WantedKeys) -> Result<Vec<RenderingHook>, Exit> {
     let overlaps = |key: &String| {
         let mut prefixes = wanted.prefixes.iter();
@@ -131,7 +133,8 @@ async fn fetch_hooks(session: &Session, wanted: &WantedKeys) -> Result<Vec<Rende
     Ok(hooks)
 }
 
-/// Adds the warnings that the hosts of a hook report. With `is_checked`, those about stored templates are out of date.
+/// Adds the warnings that hosts have reported for `hook` to `review`. `is_checked` means that its templates stored in keys
+/// were just checked against the change, so the hosts' older warnings about these templates are skipped.
 fn add_reported(review: &mut Review<'_>, hook: &RenderingHook, is_checked: bool) {
     let is_about_stored = |warning: &str| {
         let templates = hook.inputs.templates.iter();
@@ -165,14 +168,15 @@ fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {
     }
 }
 
-/// Assumes that the hook of a template watches the prefix which holds that template; none if the file has no such prefix.
+/// Guesses the inputs of the hook that uses a stored template, assuming that it watches the prefix containing the template.
+/// Returns `None` if no prefix in `wanted` contains the template.
 fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> {
     let prefix = wanted
         .prefixes
         .iter()
         .find(|prefix| is_within(&used.key, prefix))?;
 
-    // A listing of the prefix would lack a hidden template.
+    // Use the template's own key if it is hidden (a segment starts with `_`), because a listing of the prefix omits it.
     let is_hidden = used.key[prefix.len()..].contains("/_");
     let key = if is_hidden { &used.key } else { prefix };
 

@@ -1,4 +1,4 @@
-//! `etcdctl render`: the files of a host, without a server.
+//! `etcdctl render`: renders a host's files from keys files, without contacting a cluster.
 
 mod site;
 
@@ -80,7 +80,7 @@ struct RenderFlags {
     check: bool,
 }
 
-/// The result of one hook.
+/// The paths, warnings and any error from rendering one hook.
 #[derive(Default, Serialize)]
 struct HookResult {
     name: String,
@@ -89,7 +89,7 @@ struct HookResult {
     error: Option<String>,
 }
 
-/// The writer of one host's files.
+/// A renderer that writes one host's files into the output directory.
 struct HostRenderer<'a> {
     keys: &'a SiteKeys,
     host: OfflineHost,
@@ -98,7 +98,7 @@ struct HostRenderer<'a> {
     writers: BTreeMap<PathBuf, String>,
 }
 
-/// Returns the command line.
+/// Returns the definition of `etcdctl render`.
 pub(crate) fn command() -> Command {
     RenderFlags::command()
 }
@@ -190,7 +190,7 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 
 /// Creates the directory of `--out`, and returns its canonical path.
 fn create_root(out: &Path) -> Result<PathBuf, Exit> {
-    // Use 0700, because on the host a file may rely on the permissions of its directory.
+    // Use 0700, because a world-readable file may hold secrets that only its directory protects on the real host.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
     let root = created
         .and_then(|()| out.canonicalize())

@@ -13,18 +13,18 @@ use crate::keys_file::{KeysFile, list_parents};
 /// Hooks by name, valid or not.
 pub(super) type Hooks = BTreeMap<String, Result<CheckoutHook, CheckoutError>>;
 
-/// The keys of all files. A key of a later file replaces that of an earlier one.
+/// The merged content of all keys files. If several files set a key, the last file wins.
 #[derive(Default)]
 pub(super) struct SiteKeys(BTreeMap<(Api, String), SiteValue>);
 
 struct SiteValue {
     bytes: Vec<u8>,
-    /// Whether its file has `secret: true`.
+    /// Whether the keys file that sets this value has `secret: true`.
     is_secret: bool,
 }
 
 impl SiteKeys {
-    /// Reads the files, and prints their warnings.
+    /// Reads and merges the keys files at `paths`, and prints their warnings.
     pub(super) fn read(paths: &[PathBuf]) -> Result<Self, Exit> {
         let mut keys = Self::default();
         for path in paths {
@@ -77,7 +77,7 @@ impl SiteKeys {
             .collect()
     }
 
-    /// Returns a warning for each key of a hook that no file has.
+    /// Returns a warning for each key or subtree that `hook` watches but that no keys file provides.
     pub(super) fn warn_of_missing(&self, hook: &Hook) -> Vec<String> {
         let mut warnings = Vec::new();
         for subject in hook.subject().with_keys(&hook.more_keys) {
@@ -97,14 +97,14 @@ impl SiteKeys {
         warnings
     }
 
-    /// Returns whether a hook watches a key of a secret file.
+    /// Returns whether `hook` watches a key from a keys file with `secret: true`.
     pub(super) fn has_secret_value(&self, hook: &Hook) -> bool {
         let subjects = hook.subject().with_keys(&hook.more_keys);
         self.list_secrets(hook.api)
             .any(|key| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Returns whether a template of a hook is a key of a secret file.
+    /// Returns whether any template of `hook` is stored in a key from a keys file with `secret: true`.
     pub(super) fn has_secret_template(&self, hook: &Hook) -> bool {
         let labels = hook.list_source_keys();
         self.list_secrets(hook.api)

@@ -13,7 +13,7 @@ use crate::fleet::rollout::ChangeOutcome;
 
 pub(crate) const HISTORY_PATH: &str = "/v2/history";
 
-/// The header in which a client names the person who runs it, percent-encoded. The name is not verified.
+/// The header in which a client sends the name of the person running it, percent-encoded. The name is not verified.
 pub(crate) const CLAIM_HEADER: &str = "x-oxetcd-claim";
 
 /// The maximum number of keys in one applied file.
@@ -44,7 +44,8 @@ pub(crate) struct WantedKeys {
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes that hold hooks. An unchanged key below them is still rewritten if its author is not verified.
+    /// The prefixes that hold hooks. Hosts only run hooks with a verified author, so a key below these prefixes that lacks
+    /// one is rewritten even if its value is unchanged.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -86,7 +87,7 @@ pub(crate) struct PlannedChange {
     /// Whether any existing or desired key is below a prefix that was applied as secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
-    /// The prefixes that an earlier version of the file managed and this version omits, and that still contain keys.
+    /// The non-empty prefixes that the applied file used to manage, but no longer lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) dropped_prefixes: Vec<String>,
 }
@@ -95,7 +96,7 @@ pub(crate) struct PlannedChange {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ApplyRequest {
     pub(crate) wanted: WantedKeys,
-    /// The [`PlannedChange::state`] that the keys must still have.
+    /// A precondition: the request is refused unless the current keys still match this [`PlannedChange::state`] digest.
     pub(crate) expect: Option<String>,
     #[serde(default)]
     pub(crate) message: String,
@@ -134,7 +135,7 @@ pub(crate) struct UndoRequest {
     pub(crate) message: String,
 }
 
-/// The result of a request that changes something.
+/// The result of an apply or an undo.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppliedChange {
     /// The change's ID in the history, or `None` if nothing changed.
@@ -160,7 +161,7 @@ pub(crate) struct HistoryEntry {
     pub(crate) claim: Option<String>,
     /// `apply`, `undo`, `write`, `directory ttl` or `expire` for keys; otherwise a command such as `user add`.
     pub(crate) action: String,
-    /// The object of an administrative action, or the directory that has got a TTL.
+    /// The target of an administrative action, or the directory whose TTL was set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) subject: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,7 +175,7 @@ pub(crate) struct HistoryEntry {
     pub(crate) api: Option<Api>,
     /// The index or revision at which the change is complete.
     pub(crate) index: u64,
-    /// The number of keys that the reader may see and the query selects.
+    /// The number of changed keys that match the query and that the caller may read.
     pub(crate) key_count: usize,
     pub(crate) keys: Vec<KeyDiff>,
     pub(crate) has_values: bool,
@@ -202,7 +203,7 @@ pub(crate) struct HistoryQuery {
     pub(crate) before: Option<u64>,
     pub(crate) max_index: Option<u64>,
     pub(crate) limit: Option<usize>,
-    /// Whether records have all their keys with values, instead of the first few names.
+    /// Whether to return every changed key with its values. Otherwise, each record lists only its first few key names.
     pub(crate) values: bool,
     /// Whether to return the values of records with secret keys too. Members before 0.4.0 reject this parameter.
     pub(crate) secrets: bool,
@@ -227,7 +228,7 @@ pub(crate) struct TrackedPrefix {
     pub(crate) prefix: String,
 }
 
-/// The reason why a request has changed nothing.
+/// The reason why a request was refused. A refused request changes no keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum ChangeRefusal {
@@ -242,7 +243,7 @@ pub(crate) enum ChangeRefusal {
     /// A connection between the host and the members does not authenticate the server.
     #[error("hooks from keys need a verified connection, but {0}")]
     Unverified(String),
-    /// The caller lacks a right on this prefix.
+    /// The caller lacks read or write permission for the given prefix.
     #[error(
         "permission denied: the caller's role must read, and for a change also write, all keys below {0}"
     )]
@@ -251,7 +252,6 @@ pub(crate) enum ChangeRefusal {
     UndoDenied(u64),
     #[error("{0}")]
     Invalid(String),
-    /// A key, a directory or a prefix cannot be used.
     #[error("{key}: {reason}")]
     InvalidKey { key: String, reason: String },
     #[error("a key has changed since the diff was made, so nothing was applied: try again")]

@@ -20,7 +20,7 @@ pub(crate) struct HookPrefixes {
     pub(crate) prefixes: Vec<String>,
 }
 
-/// The keys below some [`HookPrefixes`] at one moment.
+/// A consistent snapshot of the keys below the requested [`HookPrefixes`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HookKeys {
     /// The index or revision of the store.
@@ -88,7 +88,7 @@ pub(crate) struct GroupHost {
     pub(crate) is_trusted: bool,
     /// The reason why the host cannot load hook changes at present.
     pub(crate) fault: Option<String>,
-    /// The names of the host's local hooks, which override hooks from keys.
+    /// The names of the hook files on the host's disk. Each overrides a hook of the same name that is stored in a key.
     pub(crate) local_hooks: Vec<String>,
     /// The keys below the prefix whose hooks the host runs.
     pub(crate) hook_keys: Vec<String>,

@@ -1,4 +1,4 @@
-//! The state of a host that takes hooks from keys.
+//! The state that a host reports about its `hooks-from` setting, which loads hook definitions from keys in the cluster.
 
 use serde::{Deserialize, Serialize};
 

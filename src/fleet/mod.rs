@@ -1,4 +1,4 @@
-//! The state of hosts that members and agents share: replicated records, and reports.
+//! The data about hosts that members and agents exchange: replicated rollout records, and in-memory status reports.
 
 pub(crate) mod history;
 pub(crate) mod hook_keys;
@@ -7,7 +7,7 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The factor that converts the current time into the revision to which a restore advances the store.
+/// The revisions per second of wall-clock time. A restore uses this rate to derive a new revision from the clock.
 ///
 /// Announcers use the resulting jump to recognize keys that came from a backup.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

@@ -1,4 +1,4 @@
-//! The messages with which the announcers of a host renew their keys together.
+//! The messages that batch the TTL renewals of a host's announcers into one request.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ pub(crate) const RENEWALS_PATH: &str = "/v2/renewals";
 /// The maximum number of renewals in one request, and so in one log entry.
 pub(crate) const RENEWALS_MAX: usize = 128;
 
-/// The request to give an announced key its full TTL again.
+/// A request to reset the TTL of an announced key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Renewal {
     pub(crate) api: Api,

@@ -10,7 +10,7 @@ use super::{NAME_BYTES_MAX, clean};
 use crate::api::Api;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The largest number of keys of one follower.
+/// The maximum number of watched keys that are reported for one follower hook.
 const FOLLOWED_KEYS_MAX: usize = 64;
 
 /// The settings and the progress of an announcer.
@@ -23,7 +23,7 @@ pub(crate) struct AnnouncerFacts {
     /// The systemd unit that the announcer is bound to.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unit: Option<String>,
-    /// The longest time between the ends of two checks. It is zero without a check.
+    /// The maximum interval between two health check results, or zero if the announcer has no health check.
     pub(crate) check_period_ms: u64,
     /// The announcer's `redundant` setting: whether other instances can replace this instance.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,7 +83,7 @@ pub(crate) struct FollowerFacts {
 pub(crate) struct FollowerQuery {
     pub(crate) api: Api,
     pub(crate) key: String,
-    /// The index or revision of the change, or of a later read.
+    /// The index or revision that followers must have applied. It is at or after the change of the key.
     pub(crate) index: u64,
 }
 
@@ -126,7 +126,7 @@ impl FollowerFacts {
     }
 
     pub(super) fn bound(&mut self) {
-        // Drop a long key, because a shortened one would name another key.
+        // Drop overlong keys instead of truncating them, because a truncated key would refer to a different key.
         self.keys.retain(|key| key.len() <= NAME_BYTES_MAX);
         self.keys.truncate(FOLLOWED_KEYS_MAX);
     }

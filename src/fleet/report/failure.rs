@@ -7,7 +7,7 @@ use crate::api::Api;
 use crate::fleet::rollout::OUTPUT_BYTES_MAX;
 use crate::util::escape::escape_controls;
 
-/// The largest length of the journal lines of one failure.
+/// The maximum total size of the systemd journal lines that are reported with one failure.
 pub(crate) const JOURNAL_BYTES_MAX: usize = 4096;
 
 /// The last failure of a hook. It is kept after the hook recovers, so that operators can still look up the cause.
@@ -35,7 +35,7 @@ pub(crate) struct ListedFailure {
     pub(crate) reason: String,
     pub(crate) time: u64,
     pub(crate) index: u64,
-    /// The last lines of the step, followed by those from the journal.
+    /// The last output lines of the failed step, followed by the systemd journal lines of the hook's services.
     pub(crate) output: Option<String>,
     pub(crate) is_output_withheld: bool,
 }
@@ -50,7 +50,7 @@ impl StepFailure {
 }
 
 impl ListedFailure {
-    /// Returns the time, the step and the reason.
+    /// Formats the failure's time, step and reason for display.
     pub(crate) fn summarize(&self) -> String {
         let time = format_time(self.time);
         let step = format!("{}: ", self.step);
@@ -59,7 +59,7 @@ impl ListedFailure {
     }
 }
 
-/// Escapes the control characters of an output, and keeps only the end of a long one.
+/// Escapes control characters in a step's output, and truncates it from the front to fit the size limits.
 pub(crate) fn bound_output(output: &mut StepOutput) {
     clean(&mut output.state, NAME_BYTES_MAX);
     keep_end(&mut output.text, OUTPUT_BYTES_MAX);

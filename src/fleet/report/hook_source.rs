@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::{DETAIL_BYTES_MAX, Item, Level, UP_TO_DATE, clean};
 use crate::fleet::hook_keys::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 
-/// The state of a source that works, but has rejected some hooks.
+/// The state of the `hooks-from` item when the host can load hooks from keys, but has rejected some of them.
 const INCOMPLETE: &str = "incomplete";
 
 /// The largest number of rejected hooks in a report.

@@ -7,7 +7,7 @@ use crate::api::Api;
 /// The path of the list of [`RenderingHook`]s.
 pub(crate) const RENDERING_HOOKS_PATH: &str = "/v2/fleet/rendering-hooks";
 
-/// The settings that decide how a hook renders its keys. They contain no value and no command.
+/// The settings that determine how a hook renders its templates. They include neither key values nor commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TemplateInputs {
@@ -23,7 +23,7 @@ pub(crate) struct TemplateInputs {
     pub(crate) has_environment: bool,
 }
 
-/// A template with `source-key`.
+/// A template whose text is stored in a key, as configured with `source-key`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct StoredTemplate {

@@ -11,10 +11,11 @@ use std::time::{Duration, Instant};
 
 use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 
-/// The header with the [`Instance`] in the reports of a worker or standby, and in the requests about its own host.
+/// The header that identifies the sending daemon's [`Instance`]. Workers and standbys add it to their reports, and to
+/// requests that concern their own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 
-/// The allowance for a daemon's last request to arrive after its successor has started.
+/// The maximum time by which a daemon's last request is expected to arrive after the daemon has been restarted.
 const LATENCY: Duration = Duration::from_secs(1);
 
 /// The maximum number of instances per host. At the limit, the least recently seen instance is evicted.
@@ -74,7 +75,7 @@ impl Sighting {
 }
 
 impl Sightings {
-    /// Records that an instance ran at this time.
+    /// Records that the daemon instance `id` of `host` was running at `time`.
     pub(crate) fn hear(&mut self, host: &str, id: u64, time: Instant) {
         let last = self.find_heard(host, id).map_or(time, |old| old.max(time));
         *self.entry(host, id, last) = Sighting::Heard(last);
@@ -88,7 +89,9 @@ impl Sightings {
         }
     }
 
-    /// Returns whether instance `id` has been silent for both [`SILENCE`] and about `uptime`, the age of its presumed successor.
+    /// Returns whether the daemon instance `id` can be presumed to have exited. `uptime` belongs to its presumed successor.
+    ///
+    /// The instance must have been silent for at least [`SILENCE`], and roughly since the successor started.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,

@@ -1,9 +1,9 @@
-//! Fitting the items of a host into a report.
+//! Truncation of a host's status items to the size limit of a report.
 
 use super::{DETAIL_BYTES_MAX, ITEMS_BYTES_MAX, Item, Items, Level, Notices, to_json};
 
 impl Items {
-    /// Makes each text one short line, and omits the items that do not fit, the healthy ones first.
+    /// Truncates each text to one short line. If the report is still too large, drops items, starting with healthy ones.
     pub(crate) fn bound(&mut self) {
         self.bound_with(DETAIL_BYTES_MAX);
     }
@@ -31,7 +31,7 @@ impl Items {
             }
         };
 
-        // Keep the latest failure longest, because a waiting client is about to read it.
+        // Drop older failures first, because a client that waits for a change is about to read the latest failure.
         let mut hooks = Vec::from_iter(&mut self.hooks);
         hooks.sort_by_key(|hook| hook.failure.as_ref().map(|failure| failure.time));
         let earlier_count = hooks.len().saturating_sub(1);

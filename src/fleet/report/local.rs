@@ -16,7 +16,7 @@ const SOURCES_MAX: usize = 1024;
 pub(super) struct Statuses(BTreeMap<String, (Instant, Items)>);
 
 impl Statuses {
-    /// Returns whether a push only confirms what its process has pushed before.
+    /// Returns whether `push` has the same items as the previous, unexpired push from the same process.
     pub(super) fn is_repetition(&self, push: &Push, now: Instant) -> bool {
         let known = self.0.get(&push.source);
         push.ttl > 0 && known.is_some_and(|(expiry, items)| now < *expiry && *items == push.items)
@@ -31,7 +31,8 @@ impl Statuses {
         let has_name = |list: &[Item], old: &Item| list.iter().any(|item| item.name == old.name);
         self.0.remove(&push.source);
         self.0.retain(|_, (expiry, old)| {
-            // Replace a hook at once, but a service only after it expires, because two announcers of one key may overlap.
+            // Remove another process's entry for the same hook immediately. Keep its entry for the same service until that
+            // entry expires, because two announcers of one key may run at the same time.
             old.hooks.retain(|old| !has_name(&new.hooks, old));
             if *expiry <= now {
                 old.services

@@ -50,10 +50,11 @@ pub(crate) const LOCAL_PREFIX: &str = "/v2/local/";
 pub(crate) const STATUS_PATH: &str = "/v2/local/status";
 pub(crate) const OWN_REPORT_PATH: &str = "/v2/local/report";
 
-/// The header with the [`Heartbeat`] in a worker's poll, and with the member's response to it.
+/// The header that carries a worker's [`Heartbeat`] when it polls a member. The member replies in the same header.
 pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 
-/// The responses to a heartbeat: the member has the report, or needs it. Any other response is the reason for a refusal.
+/// The replies to a heartbeat. `KNOWN` means that the member has the current report, and `WANTED` asks the host to send it.
+/// Any other reply is an error message.
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
@@ -77,7 +78,7 @@ pub(crate) const UP_TO_DATE: &str = "up to date";
 /// The state of an item whose process or host has not reported recently.
 pub(crate) const UNKNOWN: &str = "unknown";
 
-/// The largest length of the items of one host, as JSON.
+/// The maximum total size of one host's status items, encoded as JSON.
 pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 
 /// The maximum length of a name or key in a report.
@@ -134,7 +135,8 @@ pub(crate) struct Item {
     /// The stop delay of a service, in seconds.
     #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
     pub(crate) stop_delay: Option<u64>,
-    /// Whether the key of a service was written or removed less than its stop delay ago, or awaits a follower.
+    /// Whether load balancers may still be catching up with the last write or removal of the service's key. This holds
+    /// during the stop delay, and while the announcer waits for a follower hook.
     #[serde(
         default,
         rename = "isSettling",
@@ -174,11 +176,11 @@ pub(crate) struct Items {
     pub(crate) services: Vec<Item>,
     pub(crate) locks: Vec<Item>,
     pub(crate) backups: Vec<Item>,
-    /// The number of items that did not fit.
+    /// The number of items that were dropped to keep the report within its size limit.
     pub(crate) omitted: usize,
 }
 
-/// The request with which a process replaces its items at the daemon.
+/// A status update from a local process to its daemon. It replaces all items that the process pushed earlier.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Push {
     /// An id that no other process of the host uses.
@@ -189,7 +191,6 @@ pub(crate) struct Push {
     pub(crate) items: Items,
 }
 
-/// The role of a daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
@@ -205,7 +206,7 @@ pub(crate) struct Report {
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) hostname: Option<String>,
-    /// The host of a member's peer address; for other hosts, the address that the report came from.
+    /// The host's network address. It comes from a member's peer address, and otherwise from the report's source address.
     pub(crate) address: Option<String>,
     pub(crate) version: String,
     /// The start of the daemon, in milliseconds since 1970. It tells two daemons with one name apart.
@@ -213,7 +214,7 @@ pub(crate) struct Report {
     /// The daemon's [`instance::Instance`] id, which distinguishes daemons that started in the same millisecond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) instance: Option<u64>,
-    /// The digest of the machine id, by which locksmith holds the reboot lock.
+    /// The digest of the host's machine id. Locksmith identifies the holders of the reboot lock by machine id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machine: Option<u64>,
     /// Whether the daemon has started so recently that statuses may still be missing.
@@ -221,10 +222,10 @@ pub(crate) struct Report {
     pub(crate) is_starting: bool,
     /// The earliest expiry among the host's certificates, in seconds since 1970.
     pub(crate) certificate_expiry: Option<i64>,
-    /// The reason for which this member has just refused the report of another host.
+    /// The reason why this member refused another host's report, if it did so within the last `SILENCE` period.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) refusal: Option<String>,
-    /// The hosts that this member has just refused.
+    /// The workers and standbys that this member refused to admit within the last `SILENCE` period.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) refused: Vec<RefusedHost>,
     #[serde(flatten)]
@@ -369,7 +370,7 @@ impl Items {
         ]
     }
 
-    /// Adds the `earlier` items that are missing from `self`, marked as unknown. Only those items remain in `earlier`.
+    /// Copies the items of `earlier` that `self` lacks into `self`, marked as unknown. Removes the others from `earlier`.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not carry locks over, because they may have been released at any time.
         earlier.locks.clear();
@@ -452,7 +453,7 @@ pub(crate) fn digest(json: &[u8]) -> u64 {
     start.map_or(0, |start| u64::from_be_bytes(*start))
 }
 
-/// Returns the digest of a machine id, which itself is confidential.
+/// Hashes a machine id, because the raw id is confidential and must not appear in reports.
 pub(crate) fn digest_machine_id(id: &str) -> u64 {
     digest(format!("oxetcd machine {}", id.trim()).as_bytes())
 }
@@ -462,7 +463,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
-/// Returns whether a host can be listed under this name, and be named in a path.
+/// Returns whether `name` is a valid host name: safe to display, and usable as one segment of a URL path.
 pub(crate) fn is_valid_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..")
         && name.len() <= NAME_BYTES_MAX

@@ -10,10 +10,10 @@ use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 /// The largest number of warnings, and of changed files, in the report of one hook.
 const NOTICES_MAX: usize = 8;
 
-/// The seconds for which a file that was restored remains a warning.
+/// The time, in seconds, for which an external edit of a rendered file is still reported if the hook has restored the file.
 const DRIFT_WARNS_FOR: i64 = 24 * 3600;
 
-/// The notices of one hook. They contain no values of keys, and change no exit status.
+/// The informational warnings of one hook. They never contain key values, and do not affect any command's exit status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Notices {
@@ -32,7 +32,7 @@ pub(crate) struct Drift {
     pub(crate) path: String,
     /// The time of the change, in seconds since 1970.
     pub(crate) time: u64,
-    /// Whether the hook has written the file again since.
+    /// Whether the hook has since rewritten the file, undoing the external change.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_restored: bool,
 }
@@ -47,7 +47,7 @@ impl Notices {
         lines
     }
 
-    /// Limits the number and the length of the texts, and keeps the latest changes.
+    /// Truncates the texts and both lists to the report limits, keeping the most recent file changes.
     pub(super) fn bound(&mut self) {
         if self.warnings.len() > NOTICES_MAX {
             let more = self.warnings.split_off(NOTICES_MAX - 1).len();

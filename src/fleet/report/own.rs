@@ -16,7 +16,7 @@ use crate::fleet::rollout::progress::HookProgress;
 /// The time after startup within which every local process pushes its status. `etcd-report.timer` takes up to 35 s.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
-/// The version of [`Summary`].
+/// The version of the on-disk format of [`Summary`].
 const FORMAT: u32 = 1;
 
 /// The builder of this host's report. It persists when the daemon switches between member and standby.
@@ -28,7 +28,7 @@ pub(crate) struct Reporter {
 }
 
 struct ReporterState {
-    /// The report without items.
+    /// The base from which each report is built. Its item lists are empty.
     report: Report,
     statuses: Statuses,
     /// The items from the daemon's previous run that have not been pushed again yet.
@@ -37,7 +37,7 @@ struct ReporterState {
     refusal: Option<(Instant, String)>,
     /// The refused hosts, each with the time of its last attempt.
     refused: BTreeMap<u64, (Instant, RefusedHost)>,
-    /// The functions that are called after a change, for as long as they return true.
+    /// The callbacks to run when a push changes the report. A callback is removed once it returns false.
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
 }
 

@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 use super::{Heartbeat, Report, Role, is_valid_name, to_json};
 pub(crate) use crate::fleet::rollout::coordinator::SILENCE;
 
-/// The time for which a host stays marked after two daemons have used its name.
+/// The time for which a name conflict is reported after two daemons have used the same host name.
 const CONTESTED_FOR: Duration = Duration::from_secs(30);
 
 /// The time after which the report of a silent host is dropped.
 pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The limits of a table. Members are exempt, so that other hosts cannot crowd them out.
+/// The limits on the number and total size of stored reports. Members are exempt, so that other hosts cannot crowd them out.
 pub(super) const HOSTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
@@ -50,12 +50,12 @@ pub(super) struct Entry {
     pub(super) heard: Instant,
     /// The last time at which two daemons used this name.
     contested: Option<Instant>,
-    /// The time at which the report came here from its host; none if it came from another member.
+    /// The time at which the host sent the report directly to this member. `None` if another member relayed it.
     received: Option<Instant>,
     /// The report with its digest; none for a host that was forgotten.
     pub(super) report: Option<(u64, Arc<Report>)>,
-    /// Whether the sender has proven its name. It is none if a member before 0.4.0 has passed the report on. Such a member
-    /// drops the fields that it does not know but keeps the digest, so its copy is replaced as soon as possible.
+    /// Whether the sender has authenticated under its name. `None` if a member before 0.4.0 relayed the report.
+    /// Such a member drops unknown fields but keeps the digest, so its incomplete copy is replaced as soon as possible.
     is_proven: Option<bool>,
     bytes: usize,
 }
@@ -74,7 +74,7 @@ pub(crate) struct SharedEntry {
     digest: Option<u64>,
     #[serde(default, rename = "isProven", skip_serializing_if = "Option::is_none")]
     is_proven: Option<bool>,
-    /// The report, if it was asked for.
+    /// The full report. It is included only when the receiving member requests it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     report: Option<Report>,
 }
@@ -86,7 +86,7 @@ impl HeardReport {
 }
 
 impl Table {
-    /// Records a heartbeat. Returns false if its report is not known.
+    /// Records a heartbeat. Returns false if no stored report matches it, in which case the host must send its full report.
     pub(crate) fn confirm(&mut self, heartbeat: &Heartbeat, is_proven: bool, now: Instant) -> bool {
         let Some(entry) = self.entries.get_mut(&heartbeat.name) else {
             return false;
@@ -100,7 +100,7 @@ impl Table {
         is_known
     }
 
-    /// Stores a report that came from its host, with the uptime of its daemon if that is known.
+    /// Stores a report received directly from its host. The sending daemon's `uptime` is used to detect cloned hosts.
     pub(crate) fn store(
         &mut self,
         digest: u64,

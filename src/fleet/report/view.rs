@@ -79,7 +79,6 @@ pub(crate) struct Host {
     machine: Option<u64>,
 }
 
-/// The role of a host in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
@@ -159,7 +158,6 @@ impl View {
         })
     }
 
-    /// Returns the host with this name.
     pub(crate) fn host(&self, name: &str) -> Option<&Host> {
         self.hosts.iter().find(|host| host.name == name)
     }
@@ -226,7 +224,7 @@ impl Check {
 }
 
 impl Host {
-    /// Creates a host of which no report is known.
+    /// Creates the entry for a host, without any data from a report.
     pub(crate) fn new(name: &str, role: Role) -> Self {
         Self {
             name: name.to_owned(),
@@ -289,7 +287,8 @@ impl Host {
         let (level, check, what) = if host.role == super::Role::Standby {
             (Level::Problem, Check::Name, "the standby")
         } else {
-            // Only warn, because anyone who can reach the port can cause a refused enrolment, as does a reinstall for a minute.
+            // Only warn, because anyone who can reach the port can cause a refused enrolment. A reinstalled worker is also
+            // refused for a minute.
             (Level::Warning, Check::Enrolment, "the enrolment of")
         };
 

@@ -1,6 +1,7 @@
 //! The requests that change rollouts and drains, with their limits and the reasons for refusing them.
 //!
-//! The legacy rules check these limits when they replay the log, so the limits must not change.
+//! The limits must not change. Cluster versions 4 and 5 check them while applying the Raft log, so a different limit would
+//! change the result of a replay.
 
 use serde::{Deserialize, Serialize};
 

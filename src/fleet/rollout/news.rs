@@ -22,12 +22,12 @@ pub(crate) struct HookFacts {
     pub(crate) file: String,
     /// The keys that the host announces. The receiving member moves them to [`StepOrigin::services`].
     pub(crate) services: Vec<String>,
-    /// The last [`TurnNews::probe`] after which the hook has read its file and its keys again.
+    /// The last confirmation request ([`TurnNews::probe`]) that the hook answered by rereading its file and keys.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
     /// Whether the hook's service is already down.
     pub(crate) is_broken: bool,
-    /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `hold` period.
+    /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
     /// The failed step's last output lines, as sent by 0.3.0 agents. A 0.3.0 member writes them to the Raft log.
@@ -112,9 +112,9 @@ pub(crate) struct TurnNews {
     /// Whether the host has returned from a drain, and the hook has yet to apply the current keys.
     pub(crate) is_behind: bool,
     pub(crate) place: QueuePlace,
-    /// Whether the host may skip the `hold` period, because identical files have already stayed healthy on some host.
+    /// Whether the host may skip the `healthy-for` period, because identical files have already stayed healthy on some host.
     pub(crate) skips_hold: bool,
-    /// The last good key version, for a new host to use during a halt. Omitted from watches, which need no permission.
+    /// The last good key version, for a new host to use during a halt. Watch responses omit it, because anyone may watch.
     pub(crate) last_good: Option<View>,
     /// The conditions of the hook's turn. `None` below cluster version 6, and empty if the hook has no turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -134,8 +134,8 @@ pub(crate) struct TurnTerms {
     /// The keys of the affected instances whose traffic another instance can take, in the form of `to_service_keys`. Only
     /// these may be withdrawn before the command.
     pub(crate) replaceable: Vec<String>,
-    /// Whether a service that may be unrelated to the hook was down before the turn. The hook then runs `verify` once
-    /// before the change, which shows whether its own service is among those that were down.
+    /// Whether one of the host's services, possibly unrelated to the hook, was down before the turn. If so, the hook runs
+    /// `verify` before the change, to learn whether its own service was already down.
     pub(crate) is_degraded: bool,
     /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,

@@ -69,7 +69,7 @@ pub(crate) enum Supersession {
     LaterFailed,
     /// The later change restored a key to the value that it had before this change.
     Reverted,
-    /// A hook tried this change's own values without success.
+    /// A hook attempted to apply the superseded change's values, but never succeeded with them.
     NeverPassed,
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct ProgressQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ChangeProgress {
-    /// The outcome of the change. It is none if no hook watches a changed key, and in a query for prefixes.
+    /// The outcome of the queried change. `None` if no hook watches a changed key, or if the query was for prefixes.
     pub(crate) outcome: Option<ChangeOutcome>,
     /// The ID of the later change that undid the queried change.
     pub(crate) undone_by: Option<u64>,
@@ -139,7 +139,7 @@ pub(crate) struct ChangeProgress {
     pub(crate) unwatched: Vec<String>,
     /// In a query for prefixes, the IDs of their changes that are in progress, the oldest first.
     pub(crate) in_progress: Vec<u64>,
-    /// Whether the member may lack the reports of further hooks, for example because it has just started.
+    /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) lacks_reports: bool,
 }
@@ -155,7 +155,7 @@ pub(crate) struct ListedChange {
 }
 
 impl ChangeOutcome {
-    /// Returns the name that tables show.
+    /// Returns the outcome's display name.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::InProgress => "in progress",

@@ -43,13 +43,13 @@ pub(crate) struct HookProgress {
     pub(crate) is_edited: bool,
 }
 
-/// A series of failed attempts.
+/// A hook's consecutive failed attempts to apply its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookFailure {
-    /// The index of the version with which the first attempt failed.
+    /// The store index of the keys in the first failed attempt.
     pub(crate) first_index: u64,
-    /// The index of the latest version that is known to fail.
+    /// The highest store index at which the keys are known to fail.
     pub(crate) index: u64,
     /// The failed step and its result. Excludes command output and key values, because it is stored in the Raft log.
     pub(crate) reason: String,

@@ -24,7 +24,7 @@ pub(crate) enum Phase {
     Changing,
     /// The change has failed, and the host is rolling it back.
     RollingBack,
-    /// The change has failed, and the host is broken.
+    /// The change has failed, and rollback is unavailable or has failed too.
     Failed,
     RolledBack,
     /// The change has failed before any file was replaced.
@@ -42,7 +42,7 @@ impl Phase {
         matches!(self, Self::RolledBack | Self::Rejected)
     }
 
-    /// Returns the name that tables show.
+    /// Returns the phase's display name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Applied => "applied",
@@ -212,7 +212,7 @@ impl Response {
     }
 }
 
-/// The result of a request.
+/// The cluster's decision on a rollout, drain or reboot request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Verdict {
@@ -242,8 +242,8 @@ pub(crate) enum Obstacle {
     Recursive { host: String },
     /// The requesting host is drained for a reboot.
     Rebooting,
-    /// The named `host` is out of service and uses up the `at-once` limit.
-    /// It is the requester itself if another of the requester's hooks is running.
+    /// `host` is out of service, and the `at-once` limit allows no further host to be taken out.
+    /// If another hook is running on the requesting host, `host` names the requesting host itself.
     Out { host: String, cause: OutCause },
     /// The requester has the last announced instance of `service`, and must wait for the instance on `host` to return.
     #[serde(rename = "last-instance")]

@@ -13,7 +13,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Returns the key as messages and tables show it.
+    /// Formats the rollout's key for display.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)
     }
@@ -24,7 +24,7 @@ impl Group {
 pub(crate) struct View {
     /// The store index at which the keys were read. Hosts may read identical values at different indices.
     pub(crate) index: u64,
-    /// The digests of the values and of the whole listing; see [`View::to_state`].
+    /// Two digests: one of the keys and values, and one that also covers directories. See [`View::to_state`].
     pub(crate) state: String,
     /// The digest of the rendered files, which may differ between hosts.
     pub(crate) content: String,

@@ -152,7 +152,8 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // Do not let the end of a reboot, or a reboot during maintenance, undo an operator's release.
+        // If an operator has released the host, other hosts no longer wait for it. Preserve that when a reboot ends, and
+        // when the host reboots during an operator's drain.
         let is_released = record
             .absence
             .as_ref()

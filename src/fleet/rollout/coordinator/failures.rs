@@ -10,7 +10,7 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The longest time by which another host's failure may come first and still count as simultaneous, in seconds.
+/// The window for correlating failures, in seconds. Another host's failure up to this much earlier counts as simultaneous.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -124,7 +124,8 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // Do not treat unchanged values as a return to known-good values, because the change was then an edit of the hook.
+    // If the values did not change, the turn applied an edit of the hook. Blame that edit, instead of treating the turn as
+    // a return to known-good values.
     let has_same_values = rollout
         .known_good
         .first()
@@ -189,8 +190,8 @@ pub(super) fn count_failing_peers(
     count
 }
 
-/// Returns whether `peer` failed after its host applied the change being rolled out, even if a reboot has ended its
-/// monitoring.
+/// Returns whether the instance `peer` failed after its host applied the change being rolled out.
+/// This also detects failures after a reboot, when the rollout no longer monitors the instance.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
     state
         .participant(peer.host, group)
@@ -241,7 +242,8 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // Blame the host if it rolls back a live service, to stop endless retries from restarting that service.
+        // Set the host aside if it is rolling back a live service. Otherwise it would retry forever, and restart the
+        // service each time.
         let has_live_service = participant
             .state
             .turn()
@@ -254,14 +256,16 @@ fn assign_blame(
         };
     }
 
-    // Skip the health-based excuses for a rejection, because it comes from the template or its check, not from the service.
+    // Check whether an unrelated outage explains the failure. Skip this for a rejection, which comes from a template or its
+    // `check`, and so does not depend on the health of a service.
     if let Some(turn) = participant.state.turn()
         && phase != Phase::Rejected
     {
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // Blame the change if `verify` passed before it, because the hook then manages a service that is not announced.
+            // If `verify` passed before the change, the hook manages an unannounced service that was still working.
+            // The host then does not count as down, even though all its announced services were.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || misses_only_foreign_services(state, participant, report);

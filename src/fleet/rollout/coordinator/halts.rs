@@ -28,7 +28,7 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Let a host that these values have broken keep trying them, because it has nothing else to run.
+        // Let a broken host retry the values that broke it despite any halt, because it has nothing to roll back to.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -247,7 +247,8 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // Only directories differed. Keep the halt for hosts that lag behind and still see them.
+            // The host succeeded with the same values but different directories, so the directories caused the failure.
+            // Keep the halt for lagging hosts that still see the old directories.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -300,7 +301,8 @@ impl Rollout {
 
     /// Returns a halt to replace `refuted`, if another host applied the same values and its service then went down.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
-        // Do not halt if the host succeeded with different files, because hosts that are down need that fix.
+        // If the host that caused the halt has succeeded with different files, those files are a fix. Do not halt again,
+        // because the hosts that are down need that fix too.
         let passed = self.participants.get(&refuted.host)?;
         if passed.view.content != refuted.view.content {
             return None;
@@ -327,7 +329,7 @@ impl Rollout {
     }
 
     /// Returns whether `hook` watches different keys than the hook that caused `halt`.
-    /// Its digests then cannot show a fix, so it must wait for the failed host to end the halt.
+    /// If so, their digests are not comparable, and `host` must wait until the failed host ends the halt.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host

@@ -121,7 +121,8 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
             if !report.is_silent() && evidence.is_announced(&service.key) {
                 remember(state, host, &service.key, ServiceInstance::default());
             } else if report.is_silent() && is_first_observation {
-                // The host died before the coordinator existed. Assume redundancy, because a needless wait is the lesser harm.
+                // The host went silent before the coordinator first ran, so it is unknown whether its service is redundant.
+                // Assume that it is, because a needless wait is less harmful than an outage.
                 let instance = ServiceInstance {
                     health: Health::Silent,
                     redundancy: Redundancy::Assumed,
@@ -161,7 +162,7 @@ fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, hosts: &BTre
     }
 }
 
-/// Adds an instance, unless it is known or exceeds a limit.
+/// Records a new service instance, unless that would exceed the limit on hosts or on instances per host.
 fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInstance) {
     let can_add = match state.hosts.get(host) {
         Some(record) => !record.instances.contains_key(key) && record.instances.len() < KEYS_MAX,

@@ -9,7 +9,7 @@ use crate::fleet::rollout::{Group, HookProgress};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HookReports {
     pub(crate) hosts: BTreeMap<String, ReportedHooks>,
-    /// Whether reports may be missing, or seem old, only because this member has not been listening for long enough.
+    /// Whether this member began collecting reports so recently that a missing or stale report does not imply a dead host.
     pub(crate) is_incomplete: bool,
 }
 

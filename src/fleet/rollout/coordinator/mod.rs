@@ -8,7 +8,7 @@
 //!    or a command of an `operator`, such as one of the `pauses`.
 //! 3. It ends the rollouts and absences that are complete (`completion`), and decides the outcomes of `changes`.
 //!
-//! The `queue` then follows from the records and the announcements alone, so every member can tell a host why it waits.
+//! The `queue` is computed from the records and the announcements alone, so every member can tell a host why it waits.
 
 mod changes;
 mod completion;
@@ -156,7 +156,7 @@ impl Coordinator {
         !self.has_fresh_reports || has_active_rollout || has_changing_host
     }
 
-    /// Moves the timers to the present, and ends the wait for reports that follows an election or an outage.
+    /// Advances the timers, or restarts them after an election or an outage. Also updates `has_fresh_reports`.
     fn advance(&mut self, state: &FleetState, observed: &Observations<'_>) {
         let now = observed.now;
         let was_paused = self

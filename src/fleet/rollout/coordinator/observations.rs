@@ -34,7 +34,7 @@ pub(crate) struct Observations<'a> {
 #[derive(Clone, Debug)]
 pub(crate) struct Announcement {
     pub(crate) key: String,
-    /// The deadline of the key, in any unit. A change shows that the key was renewed.
+    /// The key's expiry deadline. Any unit works, because it is only compared with earlier values to detect a renewal.
     pub(crate) deadline: u64,
 }
 

@@ -56,8 +56,8 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Keep an instance that has failed over or may yet do so, because the host would otherwise wait for it to
-            // come back.
+            // Do not release an instance that has failed over or may still do so. Without a record of the failover, its
+            // host would keep waiting for the instance to come back.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();

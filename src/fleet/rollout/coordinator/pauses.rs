@@ -48,8 +48,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
             // Do not exempt the undo of an undo, because it reapplies the original change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // Exempt only hosts that already have the changes made in between, because applying the undo also
-                // applies those.
+                // Exempt only hosts that have applied all changes between the undone change and the undo. Any other host
+                // would pick up those changes along with the undo, despite the pause.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))

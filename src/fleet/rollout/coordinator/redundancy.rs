@@ -25,7 +25,7 @@ pub(super) struct Member<'a> {
     pub(super) instance: &'a ServiceInstance,
 }
 
-/// The instances of each service.
+/// Service instances, grouped by the key pattern that identifies their service.
 pub(super) type Services<'a> = BTreeMap<ServicePattern<'a>, Vec<Member<'a>>>;
 
 /// Groups the instances of all hosts by service.
@@ -45,7 +45,7 @@ pub(super) fn group_by_service(state: &FleetState) -> Services<'_> {
     services
 }
 
-/// Lists the instances of one service.
+/// Lists the recorded instances of one service across all hosts.
 pub(super) fn list_members<'a>(
     state: &'a FleetState,
     service: ServicePattern<'a>,

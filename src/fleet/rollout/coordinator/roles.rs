@@ -95,7 +95,7 @@ fn proof_time(report: Option<&ObservedHost>) -> Duration {
     longest_check_period(report) + REPORT_DELAY + report_age
 }
 
-/// Returns the time in which each announcer of a host completes a check.
+/// Returns the longest health check period among a host's announcers, or `ASSUMED_CHECK_PERIOD` if none is reported.
 pub(super) fn longest_check_period(report: Option<&ObservedHost>) -> Duration {
     let services = report.into_iter().flat_map(|report| &report.services);
     services

@@ -176,7 +176,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Ignore a confirmation from before a restore, which may be ahead of the rollout's probe.
+    // Discard a confirmation whose revision is higher than that of the latest confirmation request (`probe`).
+    // It answers a request that was lost when the cluster was restored from a backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -346,8 +347,8 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // Rate a recently lost service as degraded even if it is up, because it may be crash-looping and the turn ends
-    // its monitoring.
+    // Rate the host as degraded if it recently lost a service, even if the service is up again. The service may be
+    // crash-looping, and the monitoring that would detect this stops when the turn begins.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -392,7 +393,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && !before.has_passed_with(view)
         && had_halted_values
     {
-        // The new values render the files with which the host lost its service, so count the loss against them too.
+        // The values have changed, but they render the same files with which the service went down.
+        // Mark the service as lost again, so that the new values are halted too if it stays down.
         participant.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),

@@ -12,7 +12,7 @@ pub(super) enum Timer {
     Migrating,
     /// A host has stopped reporting.
     Silent(String),
-    /// No member has a report of an instance's host.
+    /// No member has received a report from the host that runs a service instance.
     Unreported(String, String),
     /// An instance is stopped deliberately.
     Stopped(String, String),
@@ -79,7 +79,7 @@ impl Timers {
         self.running.remove(timer);
     }
 
-    /// Stops the timers whose conditions no longer hold.
+    /// Stops the timers that the current decision has not read, because their conditions no longer hold.
     pub(super) fn stop_unused(&mut self) {
         self.running
             .retain(|_, timer| std::mem::take(&mut timer.was_read));

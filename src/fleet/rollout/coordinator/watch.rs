@@ -11,8 +11,8 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group};
 
-/// The time after which a lost service halts the rollout. A service that comes back must stay healthy for as long, so that
-/// one in a crash loop halts it too.
+/// The time for which a service may be down on an updated host before the rollout halts.
+/// A recovered service must stay healthy for the same time, so that a crash loop also halts the rollout.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
 /// The maximum time by which a possible promotion to a vacant role (such as primary) postpones `LOSS_LIMIT`.
@@ -31,11 +31,11 @@ struct Watched<'a> {
     host: &'a str,
     participant: &'a Participant,
     report: Option<&'a ObservedHost>,
-    /// The key of a service that the host has just been found to have stopped because of a promotion.
+    /// The key of a service that the host gave up in a promotion (replica to primary), if this decision detected one.
     former_role: Option<String>,
 }
 
-/// Updates the monitoring state of every updated host, and lets skipped failed hosts retry when that is due.
+/// Updates the monitoring state of every updated host. Also lets hosts that were set aside retry once their retry is due.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -113,7 +113,7 @@ fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
 }
 
 impl Watched<'_> {
-    /// Returns the next state of the observation, or none if it ends.
+    /// Returns the host's next monitoring state, or `None` to stop monitoring it.
     fn advance(&mut self, watch: &Watch, timers: &mut Timers) -> Option<Watch> {
         match watch {
             Watch::Observing { keys } => self.look_for_loss(keys, timers),
@@ -129,7 +129,8 @@ impl Watched<'_> {
     }
 
     fn look_for_loss(&mut self, keys: &[String], timers: &mut Timers) -> Option<Watch> {
-        // Stop observing an instance that something else has taken down, because a later failure may be due to that.
+        // Stop monitoring instances that a drain, a reboot or another hook has taken down, because a later failure could
+        // no longer be attributed to this rollout.
         let mut keys: Vec<String> = keys
             .iter()
             .filter(|key| {
@@ -151,7 +152,8 @@ impl Watched<'_> {
             return None;
         }
 
-        // Monitor a new role like any other service after one check period, because it can no longer explain another's loss.
+        // Start monitoring a role that the host has taken over (such as primary) after one health check period.
+        // By then, any service that the promotion stopped would have failed its check.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -175,7 +177,7 @@ impl Watched<'_> {
             return Some(observing);
         }
 
-        // A replica that is promoted stops announcing its former role, so observe its new one instead.
+        // A promoted replica stops announcing itself as a replica, so monitor its new role (such as primary) instead.
         if let Some(role) = self.follow_promotion(keys, lost, timers) {
             self.former_role = Some(lost.to_owned());
             let kept = keys.iter().filter(|key| *key != lost).cloned();
@@ -191,7 +193,7 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // Stop the timer now, because a loss in the very next decision would otherwise inherit it.
+                // Stop the timer explicitly, so that it restarts from zero if the next decision finds another lost service.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }

@@ -22,7 +22,7 @@ pub(crate) struct ChangeRecord {
     /// The ID of the later change that undid this change.
     pub(crate) undone_by: Option<u64>,
     pub(crate) covered: Vec<CoveredHooks>,
-    /// Whether `covered` may be incomplete, because the leader lacked some reports.
+    /// Whether `covered` may be missing hooks, because the leader had not yet received every host's report.
     pub(crate) lacks_reports: bool,
     pub(crate) replacement: Option<Replacement>,
     pub(crate) outcome: ChangeOutcome,

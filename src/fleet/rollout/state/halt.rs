@@ -60,8 +60,8 @@ impl Halt {
         view.has_values_of(&self.view) && predates_fix
     }
 
-    /// Returns whether `host` caused this halt and may retry the same values, because its failure replaced no file or
-    /// the values now render differently.
+    /// Returns whether `host` may retry the failed values despite this halt. Only the host that caused the halt may do so,
+    /// and only if its failure replaced no file or the values now render different files.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;

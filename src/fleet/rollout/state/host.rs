@@ -64,8 +64,8 @@ pub(crate) struct ServiceInstance {
     /// Whether another host also announced the service when a turn, drain or reboot last took this instance down.
     /// If so, that host's announcement is not evidence of a failover.
     pub(crate) had_peer: bool,
-    /// The keys of the host's other services that stayed healthy while this was the only instance of its service.
-    /// Taking over this service, as in a promotion to primary, therefore cannot explain their loss.
+    /// The keys of the host's other services that stayed healthy while this instance was the only one of its service.
+    /// They can run alongside this service, so a promotion to it (such as to primary) does not excuse their failure.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
@@ -161,7 +161,7 @@ impl Health {
         self.is_remembered() && !matches!(self, Self::Failed | Self::Stopped)
     }
 
-    /// Returns the name that the API and tables show.
+    /// Returns the name shown in API responses and `etcdctl` output.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",

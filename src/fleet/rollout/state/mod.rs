@@ -78,7 +78,7 @@ impl FleetState {
             .filter(|(_, change)| change.is_in_progress())
     }
 
-    /// Returns whether a host has any record.
+    /// Returns whether `host` has a host record, or is registered in any rollout.
     pub(crate) fn has_host(&self, host: &str) -> bool {
         self.hosts.contains_key(host) || self.hooks_of(host).next().is_some()
     }

@@ -11,8 +11,8 @@
 //!                                 RolledBack
 //! ```
 //!
-//! Each failed state leads back to `Changing` with a new turn. A host reports facts, and its messages may be lost, so no
-//! transition refuses the state that it starts from.
+//! Each failed state leads back to `Changing` with a new turn. Every transition is accepted from any state, because a host
+//! reports what has already happened, and its earlier messages may have been lost.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::host::{ServiceInstance, Ticket};
 use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
 
-/// The number of retries after which others stop waiting for a failing host, which may itself retry forever.
+/// The number of retries after which other hosts stop waiting for a failing host. It does not limit the retries themselves.
 const RETRIES_MAX: u8 = 2;
 
 /// The record of one host's hook in a rollout.
@@ -206,7 +206,8 @@ pub(crate) enum Priority {
     Canary,
     #[default]
     Normal,
-    /// The host should have gone first but did not request its turn in time. Others stop waiting until it next makes contact.
+    /// The host should have gone first, but did not request its turn in time. Other hosts do not wait for it until it
+    /// contacts the coordinator again.
     Skipped,
     /// An operator has told the rollout to continue without the host, so the host goes last.
     Released,
@@ -218,7 +219,7 @@ pub(crate) enum Priority {
 pub(crate) enum Watch {
     /// The instances with these keys must keep working until the rollout ends.
     Observing { keys: Vec<String> },
-    /// The instance `lost` has failed. `is_shared` tells whether hosts without the change have failed with it.
+    /// The instance `lost` has failed. `is_shared` is set if hosts that have not applied the change failed at the same time.
     Lost {
         keys: Vec<String>,
         lost: String,
@@ -269,7 +270,7 @@ impl Watch {
 }
 
 impl Turn {
-    /// Creates a turn for a host that may be changing, although the records have no grant for it.
+    /// Creates a turn that was never recorded as granted, for a host that may already be applying a change.
     pub(crate) fn assumed(revision: u64) -> Self {
         Self {
             revision,

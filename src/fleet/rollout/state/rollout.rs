@@ -16,7 +16,7 @@ use super::halt::Halt;
 use super::participant::{Participant, Watch};
 use crate::fleet::rollout::View;
 
-/// The number of good versions of the keys, and of good renderings, that a rollout remembers.
+/// The maximum number of entries in each of a rollout's `known_good` and `proven_files` lists.
 const REMEMBERED_MAX: usize = 16;
 
 /// The replicated state of a rollout: the hosts that run the same hook and take turns applying its changes.
@@ -30,7 +30,7 @@ pub(crate) struct Rollout {
     pub(crate) known_good: Vec<View>,
     /// The first healthy host that failed to apply a version in `known_good`.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of rendered files with which some host stayed healthy for the hook's `hold` period, newest first.
+    /// The digests of rendered files with which some host stayed healthy for the hook's `healthy-for` period, newest first.
     pub(crate) proven_files: Vec<String>,
     /// The revision at which hosts were last asked to reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: u64,
@@ -124,7 +124,7 @@ impl Rollout {
     }
 
     /// Returns the key version that a rollback restores: the newer of the last known-good version and `succeeded`.
-    /// The latter can be ahead, because overlapping changes succeed before the rollout ends.
+    /// `succeeded` can be newer, because a change can succeed while a later change keeps the rollout running.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()

@@ -22,9 +22,9 @@ pub(crate) struct RecordTable {
 /// The document writes and removals that result from one coordinator decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordUpdate {
-    /// The revision that the decision was made on.
+    /// The fleet revision that the coordinator based its decision on. The update is discarded if the revision has changed.
     pub(crate) revision: u64,
-    /// The new document under each name. A name without a document is removed.
+    /// Pairs of a record name and its new JSON document. `None` deletes the record.
     pub(crate) documents: Vec<(String, Option<String>)>,
 }
 
@@ -91,17 +91,17 @@ impl RecordTable {
         &self.state
     }
 
-    /// Returns the documents by their names.
     pub(crate) fn documents(&self) -> &OrdMap<String, String> {
         &self.documents
     }
 
-    /// Returns the name of an undecodable record, if any. No decision is then safe, because it may hold a turn or a halt.
+    /// Returns the name of a record that cannot be decoded, if any. The coordinator cannot safely decide anything while such
+    /// a record exists, because the record may contain a turn or a halt.
     pub(crate) fn find_unreadable(&self) -> Option<&str> {
         self.unreadable.get_min().map(String::as_str)
     }
 
-    /// Stores an update, unless the records have changed since its decision. Returns whether it was stored.
+    /// Applies `update` if it is based on the current revision. Returns whether it was applied.
     pub(crate) fn apply(&mut self, update: &RecordUpdate) -> bool {
         if update.revision != self.state.revision {
             return false;

@@ -63,7 +63,7 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Skip a hook that cannot run only if no change is in progress, because the hook may just be restarting.
+        // Ignore a hook that cannot run. While a change is in progress, wait for it instead, as it may just be restarting.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 
@@ -83,7 +83,8 @@ fn find_succeeded<'a>(
         passed.push(participant.passed.as_ref()?);
     }
 
-    // Hosts see the same values at different indices, so take the highest one if they all agree.
+    // Hosts may read the same values at different indices. Use the newest version if all hosts have the same values, and
+    // the oldest version otherwise.
     let newest = passed.iter().max_by_key(|view| view.index)?;
     if passed.iter().all(|view| view.has_values_of(newest)) {
         return Some(newest);

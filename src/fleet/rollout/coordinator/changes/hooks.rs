@@ -400,7 +400,7 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns the reason why a participant cannot try the change after the index `since`.
+    /// Returns why a participant cannot attempt the change that was made just after index `since`.
     pub(super) fn find_inability<'p>(
         &'p self,
         participant: &'p Participant,

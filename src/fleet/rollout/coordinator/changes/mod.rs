@@ -44,7 +44,8 @@ pub(super) fn observe(
         fleet.cover_loaded_hooks(&mut change);
         trials::observe(&mut change, fleet);
 
-        // After scheduling an undo, defer the other outcomes to the next decision, because the undo affects what they blame.
+        // Once an undo is scheduled, leave the remaining changes to the next decision, because the undo alters which
+        // changes can be blamed for a failure.
         if undo.is_none() {
             let judge = Judge {
                 id,
@@ -72,7 +73,8 @@ pub(super) fn observe(
         }
     }
 
-    // Advance the baseline past hooks that cannot run now, because the next change would make it wait for them again.
+    // Advance the baselines again, in case a change has just finished. A baseline can skip hooks that cannot run only while
+    // no change is in progress, and a new change may arrive before the next decision.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }
@@ -81,7 +83,7 @@ pub(super) fn observe(
     undo
 }
 
-/// Records the end of the rollbacks that were still running when their change failed.
+/// Updates the stored results of finished changes for hosts that were still rolling back, once their rollback has ended.
 fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
     for (id, change) in &before.changes {
         for (position, result) in change.exceptions.iter().enumerate() {

@@ -12,9 +12,9 @@ const CHANGES_MAX: usize = 64;
 /// A failure for which the keys or the hook file may be to blame: a halt, or a failure of a hook without a rollout.
 pub(super) struct Incident<'a> {
     pub(super) hook: KnownHook<'a>,
-    /// The index of the version that failed.
+    /// The store index of the keys that the hook failed to apply.
     pub(super) index: u64,
-    /// The index of the version that last succeeded.
+    /// The store index of the keys that were last applied successfully.
     pub(super) baseline: u64,
     pub(super) reason: String,
     /// Whether the host that reported the failure is authenticated.
@@ -77,8 +77,8 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // Prefer the host's latest failed index, because a removed and re-added hook causes a halt at its old
-        // failure's index.
+        // Use the index of the host's latest failure if it is newer than the halt's index. When a hook is removed and added
+        // again, its new halt still carries the index of the earlier failure.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
@@ -208,7 +208,8 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at a change that has succeeded, because the baseline lags if only some hosts watch the changed keys.
+            // Stop at the first successful change. It can be newer than `baseline`, which lags behind if only some hosts
+            // watch the changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -238,7 +239,8 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Also count a hook without a baseline as new, as after changing its first key or fixing a rejected definition.
+        // Also treat a hook without a baseline as new. This happens after its first watched key is replaced, or after a
+        // rejected definition is fixed.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

@@ -22,8 +22,8 @@ const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// The grace period before a change fails because a hook cannot run. The hook may be restarting or reconnecting.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The maximum wait for stalled hooks. It is longer than a failed service takes to halt a rollout, so that the halt
-/// comes first.
+/// The maximum time that a change's outcome waits for stalled hooks. It exceeds the time after which a failed service halts
+/// a rollout, so that the halt is recorded first.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// A change in progress, with the data needed to decide its outcome.
@@ -80,8 +80,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Resolves the pending results after `STALL_LIMIT`: unhealthy services become `Failed`, and hosts without
-    /// reports `Silent`.
+    /// Stops waiting for hooks that have been stalled for `STALL_LIMIT`. A hook whose services are still unhealthy is marked
+    /// `Failed`, and a hook whose host sends no reports is marked `Silent`.
     fn give_up_on_stalled(&self, results: &mut [HookResult], timers: &mut Timers) {
         let pending = Vec::from_iter(
             results
@@ -268,7 +268,7 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include ended halts, because a halt that newer values have already fixed is never active.
+        // Include the ended halt too. If newer values exist when a failure is reported, its halt is stored as already ended.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout

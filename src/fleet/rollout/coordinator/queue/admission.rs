@@ -59,7 +59,7 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_passed(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // Drop an overtaken request that was free to begin, because its host did not use the chance.
+            // Drop an overtaken request that was ready, because its host did not begin before the requester timed out.
             Some(_) if is_ready => None,
             // Reset a blocked request's overtake count, because the host that it waits for may be dead.
             Some(_) => Some(Ticket::new(ticket.number)),

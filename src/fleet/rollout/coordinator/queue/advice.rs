@@ -49,7 +49,8 @@ impl Queue<'_> {
         let waits_for_return =
             needs_free_turn || matches!(blocker, Blocker::Obstacle(Obstacle::Out { .. }));
 
-        // Advise a release only for a silent host. Releasing one that is still at work would take two hosts out.
+        // Suggest `rollout release` only if the blocking host is silent. If it is still working, releasing it would leave
+        // two hosts out of service at once.
         let command = match blocker.host() {
             Some(awaited) if waits_for_return && self.state.is_silent(awaited) => {
                 Some(format_command("rollout release", &[awaited], &[]))
@@ -84,7 +85,7 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns the last-instance blocker that is masked by a wait for a repeatedly failing host's turn.
+    /// Returns the last-instance blocker that also applies to `id`, if `id` waits for a host that keeps failing its turns.
     /// Without this, two failing hosts could alternate turns forever, and the wait would never be reported as stuck.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {

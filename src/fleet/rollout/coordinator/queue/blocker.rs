@@ -166,7 +166,7 @@ impl fmt::Display for Blocker {
     }
 }
 
-/// Returns a sentence about an instance that is not healthy.
+/// Describes the state of an unhealthy service instance, for use in messages.
 pub(crate) fn describe_health(host: &str, instance: &str, health: Health) -> String {
     let state = match health {
         Health::Silent => return format!("{host} is silent"),

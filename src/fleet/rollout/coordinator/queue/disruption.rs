@@ -94,7 +94,7 @@ impl<'a> Disruption<'a> {
         )
     }
 
-    /// Returns whether a change has failed on a host that was already down. The hook has not broken that host.
+    /// Returns whether this is a failed change on a host whose services were already down before the change.
     pub(super) fn is_failed_repair(&self) -> bool {
         self.kind == DisruptionKind::Broken
             && self

@@ -38,7 +38,7 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // Allow a return to known-good values, because the service was lost with the values that it reverts.
+        // Allow a return to known-good values, unless they are the same values with which the service went down.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -63,7 +63,8 @@ impl<'a> Safety<'a> {
         let wants_other_values = !participant.has_passed_with(wanted);
 
         rollout.others(planned.host).find_map(|(host, updated)| {
-            // Compare the files only for a local edit, because the same values may render differently on each host.
+            // Check whether the other host has the same change. For a key change, compare only the values, because they may
+            // render differently on each host. For a local edit, compare the rendered files too.
             let passed = updated.passed.as_ref()?;
             let has_change =
                 passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);

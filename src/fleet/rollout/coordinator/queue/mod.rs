@@ -1,8 +1,10 @@
 //! The shared queue of rollout turns and reboots, which determines who may begin now and why the others wait.
 //!
-//! `safety` decides whether a waiter may begin beside the present `disruption`s. This file adds the order. A waiter yields
-//! only to an earlier one that can begin now, or that waits for a host which comes back by itself, so waiters cannot form
-//! a cycle. `admission` updates the queue for a grant, and `advice` explains each `blocker`.
+//! `safety` decides whether a request may begin, given the ongoing `disruption`s. This file decides the order of requests.
+//! `admission` updates the queue when a request is granted, and `advice` explains each `blocker`.
+//!
+//! To prevent deadlocks, a request yields to an earlier request in only two cases: the earlier request can begin now, or it
+//! is waiting for a host that will return to service without intervention.
 
 mod admission;
 mod advice;
@@ -27,7 +29,8 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, TurnNews, TurnTerms,
 };
 
-/// The number of times that a blocked request may be overtaken. With 0, a fleet-wide hook would slow down all other hooks.
+/// The number of times that a blocked request may be overtaken before later requests must wait for it.
+/// Without any overtaking, a hook that runs on every host would slow down all other rollouts.
 const OVERTAKEN_MAX: u8 = 8;
 
 /// A snapshot of the queued turns and reboots, with whether each may begin or what blocks it.
@@ -148,7 +151,7 @@ impl<'a> Queue<'a> {
 
     /// Returns what blocks `waiter`, given the earlier requests in `plan`. If nothing does, reserves its capacity in `plan`.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // Keep no capacity free for a reboot that could not get the reboot lock anyway.
+        // Do not reserve capacity for a reboot while another host is rebooting, because it could not get the reboot lock.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(

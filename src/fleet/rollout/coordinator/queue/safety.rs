@@ -35,7 +35,7 @@ impl<'a> Safety<'a> {
         }
     }
 
-    /// Returns the reason why a hook may not apply the values that it wants, however healthy the fleet is.
+    /// Returns why a hook may not apply its requested values regardless of service health, such as a halt or a pause.
     pub(super) fn check_permission(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let host = waiter.planned.host;
         let Hook {
@@ -128,7 +128,7 @@ impl<'a> Safety<'a> {
                 .filter_map(|(group, _)| self.state.participant(planned.host, group))
                 .any(|updated| matches!(updated.watch, Some(Watch::Lost { .. })));
 
-        // Count a broken host's instance as failed even while it is announced, because it cannot stand in for another one.
+        // Count a broken host's instance as failed even while it is announced, because it cannot reliably take over traffic.
         let is_broken = |host: &str| {
             let participant = planned
                 .group()
@@ -223,8 +223,7 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have caused an outage that matters to `waiter` but that no
-    /// announcement shows.
+    /// Returns whether the failed hook `broken` may have taken down an unannounced service that `waiter` also affects.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -458,9 +457,8 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Accept a peer that is itself waiting for a turn if this host needs repair too, because otherwise they would
-        // deadlock.
-        // A broken host goes first, because it may repeat its rollback at any time.
+        // Avoid a deadlock if the peer's host is itself waiting for a turn: count the peer as available when the requesting
+        // host must go first. A broken host always goes first, because it may repeat its rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -473,8 +471,8 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Judge a host with a failed hook by its announcements, unless that hook is known to concern this service.
-        // Such a hook may repeat its rollback at any time.
+        // A failed hook may repeat its rollback at any time, so it disqualifies the peer if it is known to affect the peer's
+        // service. After the failure of any other hook, rely on the peer's announcement.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));

@@ -93,7 +93,7 @@ pub(super) struct Announcer<'a, 'c, K> {
     keyspace: Option<K>,
     claim: Claim,
     sharing: SharedRenewal,
-    /// The store's position at the last successful update, used to detect a restore from backup.
+    /// The cluster id and store index at the last successful update, used to detect a restore from backup.
     sighting: Sighting,
     /// The watch for the removal of the announced key.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
@@ -197,7 +197,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // Stop sharing renewals to force a read of the key, which gives the next watch its start index.
+            // Leave the daemon's renewal batch, so that the next renewal reads the key. The next watch starts from
+            // that read.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -288,9 +289,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         result
     }
 
-    /// Reads the key, and treats a write that came back with a restored backup as orphaned.
+    /// Reads the key. Returns `Found::Orphaned` if a restore from backup has brought back an old version of the key.
     ///
-    /// If that write were mistaken for a newer announcer's, the key would stay announced while the service stops.
+    /// The old version would otherwise seem to belong to another announcer, and would not be removed when the service stops.
     async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
         let found = keyspace.read().await?;
         let is_revived = keyspace.sighting().is_revived_since(&self.sighting);
@@ -318,7 +319,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // Drop the watch, because its index is invalid if the store has been replaced.
+            // Drop the watch, because the key may have been lost in a restore, which also invalidates the watch's index.
             self.removal = None;
             self.check_drain(keyspace).await?;
             // Check the leases again, because a hook may have begun to withhold the service during the requests above.
@@ -345,7 +346,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     /// Fails if the host is drained, or if its drain state is unknown.
     ///
-    /// Falls back to the last known state only if the key is readable and a second drain check also fails.
+    /// A failed drain check is retried once, provided that the cluster responds to a read of the key. If the retry
+    /// fails too, the last known drain state applies.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;
@@ -363,7 +365,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         }
     }
 
-    /// Renews the key, or leaves it to another announcer. Returns false if it must be written.
+    /// Renews the key, unless another announcer is renewing it. Returns false if the key must be written again.
     async fn keep(&mut self, keyspace: &mut K) -> Result<bool, AnnounceFailure> {
         // Try twice, because the key may change between the read and the renewal.
         for _ in 0..2 {

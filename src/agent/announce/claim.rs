@@ -4,15 +4,17 @@
 
 /// The minimum amount by which a restore is assumed to advance the store's index or revision.
 ///
-/// A restore derives both counters from the clock, and this is one second's worth of the slower counter. If more writes
-/// than this follow another announcer's write, that write looks restored. Its announcer loses the key, and rewrites it at once.
+/// A restore derives both counters from the clock, and this is one second's worth of the slower counter.
+///
+/// After a restore, a key whose index is at least this far behind the store's is assumed to come from the backup. In a busy
+/// cluster, that can also match the key of a running announcer, which then loses its key and rewrites it at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state of the key in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Missing,
-    /// The key has a different value.
+    /// The key's value differs from the value to announce.
     Different,
     /// This announcer wrote the key.
     Own,
@@ -22,7 +24,7 @@ pub(crate) enum Found {
     Orphaned,
 }
 
-/// The position of the store at a read or write of the key. In the v3 keyspace, its indices are revisions.
+/// The cluster id and store index seen at a read or write of the key. In the v3 keyspace, the indices are revisions.
 #[derive(Debug, Default)]
 pub(super) struct Sighting {
     pub(super) cluster_id: Option<String>,
@@ -36,11 +38,13 @@ impl Sighting {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether the other announcer's write came from a backup that was restored after `earlier`.
+    /// Returns whether the key only seems to belong to another announcer, because a backup was restored after `earlier`.
     ///
-    /// A running announcer's write differs: it was either already seen in `earlier`, or made after the restore.
+    /// Returns false if the write was already seen in `earlier`, or was made after the restore. Its announcer may be
+    /// running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // Derive the bound from the current index, because `earlier.index` may come from an empty cluster.
+        // Recognize a write from the backup by how far it lags behind the current index. Do not compare it with
+        // `earlier.index`, which may come from an empty cluster.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
@@ -56,7 +60,7 @@ pub(crate) enum Action {
     Remove,
 }
 
-/// An announcer's claim to its key.
+/// The state from which an announcer decides whether to take ownership of its key.
 #[derive(Debug, Default)]
 pub(crate) struct Claim {
     /// Whether the key was written since the service became healthy.

@@ -25,10 +25,9 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The health of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// No check has failed, and too few have passed.
+    /// No check has failed yet, but the success threshold has not been reached either.
     Unknown,
     Passing,
     /// The service is unhealthy. Holds the reason why the last check failed.
@@ -55,7 +54,7 @@ pub(crate) struct CheckIntervals {
 pub(crate) struct Tracker {
     thresholds: Thresholds,
     health: Health,
-    /// Consecutive failures while the service is passing, and successes while it is not.
+    /// The number of consecutive failed checks if the service is passing, or of consecutive successful checks otherwise.
     streak: u64,
     has_passed: bool,
 }

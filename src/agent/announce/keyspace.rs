@@ -10,7 +10,7 @@ use super::claim::{Found, Sighting};
 use crate::api::Api;
 use crate::client::{Client, v3};
 
-/// The longest time for one request.
+/// The upper limit on the timeout of one request to the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The key to announce.
@@ -24,9 +24,9 @@ pub(crate) struct Entry<'a> {
     pub(crate) stop_delay: Duration,
 }
 
-/// The failure of a request.
+/// The reason why the key could not be announced or withdrawn.
 pub(super) enum AnnounceFailure {
-    /// A retry may succeed.
+    /// A transient failure, such as a cluster outage. A retry may succeed.
     Unavailable(String),
     /// The cluster rejected the request, and a retry will not help. v2 errors are converted to the v3 type.
     Refused(v3::Error),
@@ -77,7 +77,7 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Watches the key from the last read or write on. The future yields true on removal, and false if the watch fails.
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
-    /// Returns the store's position at the last read or write.
+    /// Returns the cluster id and store index seen at the last read or write of the key.
     fn sighting(&self) -> Sighting;
 
     /// Returns the index or revision of the key's last write or removal. After a read, the result may be an upper bound.

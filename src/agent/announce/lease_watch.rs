@@ -45,7 +45,7 @@ impl<'a> LeaseWatch<'a> {
         self.find_lease(is_announced).map(|lease| lease.hook)
     }
 
-    /// Returns whether any hook on this host holds a lease, which means that it is taking its turn in a rollout.
+    /// Returns whether any hook on this host holds a lease, which means that its rollout turn is in progress.
     pub(super) fn has_turn(&self) -> bool {
         self.directory
             .as_deref()
@@ -86,7 +86,7 @@ impl<'a> LeaseWatch<'a> {
         })
     }
 
-    /// Watches the directory or, while it does not exist, its parent.
+    /// Adds an inotify watch on `directory`, or on its parent if `directory` does not exist yet.
     fn watch(&self, directory: &Path) -> io::Result<&Receiver> {
         let inotify = self.inotify.as_ref().ok_or(ErrorKind::Unsupported)?;
 
@@ -108,7 +108,7 @@ impl<'a> LeaseWatch<'a> {
     }
 }
 
-/// Waits for events, and discards them.
+/// Waits for inotify events, and discards them.
 async fn read_events(inotify: &Receiver) -> io::Result<()> {
     inotify.readable().await?;
     match inotify.try_read(&mut [0; 4096]) {

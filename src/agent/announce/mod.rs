@@ -68,7 +68,7 @@ pub(crate) struct Service<'a> {
     pub(crate) check: Option<Check<'a>>,
     pub(crate) intervals: CheckIntervals,
     pub(crate) thresholds: Thresholds,
-    /// The systemd unit of the service.
+    /// The systemd unit whose state shows whether the service was stopped or has crashed.
     pub(crate) unit: Option<&'a str>,
     /// Whether other instances can replace this instance. `None` lets the cluster infer it.
     pub(crate) redundant: Option<bool>,
@@ -183,7 +183,7 @@ impl<'a> Service<'a> {
         Ok(())
     }
 
-    /// Publishes the health of the service. Never returns.
+    /// Runs the health check periodically, and sends the service's health to the announcer loop. Never returns.
     async fn monitor(&self, input: &watch::Sender<AnnouncerInput>, status: &AnnouncerStatus<'_>) {
         let Some(check) = &self.check else {
             input.send_replace(AnnouncerInput::Running(Health::Passing));
@@ -225,7 +225,7 @@ impl<'a> Service<'a> {
 /// The timeouts that apply while an announcer stops.
 #[derive(Default)]
 struct StopLimits {
-    /// The time for removing the key, in addition to [`STOP_TIMEOUT`].
+    /// The extra time allowed for removing the key during a cluster outage, in addition to [`STOP_TIMEOUT`].
     outage: Duration,
     /// The maximum wait for the hooks that read the key to apply its removal, measured from the stop signal.
     followers: Duration,

@@ -53,11 +53,11 @@ pub(super) struct Settling<'a> {
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The start of [`FOLLOWER_STOP_TIMEOUT`]. It is set when the key changes, and reset by each sign of a cluster outage.
+    /// The time from which [`FOLLOWER_STOP_TIMEOUT`] is measured: the last change of the key, or the last sign of an outage.
     followable_since: Cell<Instant>,
     /// Whether the wait for the followers has ended, so that only the stop delay is left.
     is_confirmed: Cell<bool>,
-    /// Whether all followers that are still awaited are failing.
+    /// Whether every follower that has yet to apply the change is failing.
     is_stuck: watch::Sender<bool>,
 }
 

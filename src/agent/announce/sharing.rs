@@ -13,7 +13,7 @@ use crate::client::renewal::RenewalResponse;
 use crate::client::{Client, clean_key};
 use crate::fleet::renewal::{Renewal, RenewalReceipt};
 
-/// The number of renewals after which a server without shared renewals is asked again, since it may have been upgraded.
+/// The number of direct renewals before retrying a server that does not support shared renewals, in case it was upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
 /// An announcer's state for renewing its key in the daemon's batch.
@@ -21,7 +21,7 @@ const UNSUPPORTED_RENEWALS: u32 = 10;
 pub(super) struct SharedRenewal {
     /// The index of this announcer's last write, or `None` if the key must be read first.
     index: Option<u64>,
-    /// The cluster that the index belongs to.
+    /// The id of the cluster in which `index` is valid. A restore changes the id.
     cluster_id: Option<String>,
     renewals_to_skip: u32,
     due: Option<Instant>,

@@ -111,7 +111,7 @@ impl<'a> AnnouncerStatus<'a> {
     fn update(&self, change: impl FnOnce(&mut Item)) {
         change(&mut self.item.borrow_mut());
 
-        // Do not report settling while the cluster is unreachable, because a reboot would wait for it indefinitely.
+        // Clear `is_settling` while the cluster is unreachable, because a reboot would wait indefinitely for it to clear.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
         self.publisher.set(Items {

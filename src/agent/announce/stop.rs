@@ -1,7 +1,8 @@
 //! The reason for an announcer's stop, according to systemd.
 //!
-//! `BindsTo=` gives the announcer the same stop job whether its service was stopped or has crashed. But units stop in reverse
-//! order, so after a request the service is still active, and after a crash or an exit it is not.
+//! `BindsTo=` gives the announcer the same stop job whether its service was stopped or has crashed. The service's
+//! state tells the two cases apart. systemd stops the announcer first, so the service is still active during a
+//! requested stop. After a crash or an exit, the service is already inactive.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +16,7 @@ use crate::fleet::report::StopCause;
 /// The timeout for asking systemd why the announcer is stopping. The query delays the removal of the key.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The event behind the signal that ends an announcer.
+/// The reason why the announcer received a stop signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopTrigger {
     Request,
@@ -73,7 +74,8 @@ async fn classify(
         _ => return None,
     };
 
-    // Trace the job back through the dependencies, because the crash of a database also stops a service that is bound to it.
+    // Check the service's dependencies too. If a database crashes, systemd stops the services that are bound to it, which
+    // would otherwise look like a requested stop.
     let mut unvisited = Vec::from_iter(service.into_iter().chain([announcer]).map(String::from));
     let mut visited = BTreeSet::new();
     while let Some(name) = unvisited.pop() {
@@ -98,7 +100,7 @@ async fn classify(
     Some(trigger)
 }
 
-/// Returns the type of a unit's job.
+/// Returns the type of the job for `unit`, such as "stop", from the output of `systemctl list-jobs`.
 fn find_job<'a>(jobs: &'a str, unit: &str) -> Option<&'a str> {
     jobs.lines().find_map(|line| {
         let mut columns = line.split_whitespace().skip(1);

@@ -10,14 +10,14 @@ use crate::client::{Answer, Client, Delete, Get, Node, Put, Request};
 const UNAUTHORIZED: u16 = 401;
 const NOT_FOUND: u16 = 404;
 
-/// The statuses for a key that does not exist, and for a comparison that failed.
+/// The HTTP status codes for a missing key and for a failed compare-and-swap.
 const CHANGED: [u16; 2] = [NOT_FOUND, 412];
 
 /// The last write of this announcer.
 #[derive(Clone, Copy)]
 enum Written {
     Never,
-    /// The write got no response, so any node with the same value counts as its result.
+    /// The write got no response. If the key has the expected value, this announcer assumes that it owns the key.
     Unconfirmed,
     /// The write created the node with this `createdIndex`.
     At(u64),
@@ -28,7 +28,7 @@ pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,
     written: Written,
-    /// Whether the key was written to a server that supports `refresh`. etcd 0.4 would erase the value.
+    /// Whether the server that accepted the write supports `refresh`. On etcd 0.4, a refresh would erase the value.
     can_refresh: bool,
     /// The `modifiedIndex` of the key when it was last read or written; none if the user may not read it.
     modified_index: Option<u64>,

@@ -20,7 +20,7 @@ pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,
     key: Bytes,
-    /// The lease of this announcer.
+    /// The id of the lease that this announcer attaches to the key, once one is granted.
     lease: Option<i64>,
     /// The `mod_revision` of the key when it was last read or written.
     mod_revision: i64,

@@ -27,7 +27,8 @@ const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 const EXTENSION: &str = "lease";
 const FORMAT: u32 = 1;
 
-/// The lifetime of a lease that is not renewed. It outlasts `RestartSec` of the hook units.
+/// The lifetime of a lease that is not renewed. It exceeds the hook units' `RestartSec`, so a lease survives a hook's
+/// restart.
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,7 +38,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Selection {
     /// The keys that must be withdrawn now, each qualified by its keyspace.
     pub(crate) keys: Vec<String>,
-    /// The names of the services that may stay announced, but must not be announced anew.
+    /// The names of services that must not be announced during the lease. A service that is already announced keeps its key.
     pub(crate) names: Vec<String>,
 }
 
@@ -125,7 +126,7 @@ impl Drop for Withholding {
     }
 }
 
-/// Ends the lease that an earlier process of a hook has left.
+/// Removes any lease file left behind by an earlier process of `hook`.
 pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
@@ -137,7 +138,7 @@ pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
 
-/// Returns the directory of the leases that belong to a client's daemon.
+/// Returns the directory of the lease files, which is derived from the socket path of the local daemon.
 pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     // Do not require the socket to exist, because the daemon may be restarting.
     let socket = client

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::client::{Error, Fault};
 
-/// The reason why a job has not run to its end.
+/// The reason why a command under a lock did not start, or was terminated early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LockError {
     #[error(transparent)]

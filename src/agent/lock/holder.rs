@@ -102,7 +102,7 @@ impl Holder {
         })
     }
 
-    /// Supervises the group, and terminates it if the host is drained.
+    /// Waits for the command's process group to exit, and terminates the group if the host is drained.
     async fn supervise_until_drained(
         &mut self,
         signals: &mut Signals,
@@ -131,7 +131,7 @@ impl Holder {
         }
     }
 
-    /// Passes signals on until the group is empty. Returns the command's exit code.
+    /// Forwards signals to the process group until all of its processes have exited. Returns the command's exit code.
     async fn supervise(&mut self, signals: &mut Signals) -> i32 {
         loop {
             if let Ok(signal) = tokio::time::timeout(POLL_INTERVAL, signals.next()).await {
@@ -170,7 +170,7 @@ impl Holder {
         }
     }
 
-    /// Collects the children that have ended or stopped.
+    /// Reaps child processes that have exited, and handles those that were stopped by a signal.
     fn reap(&mut self) {
         while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
             let to_signal = |number| Signal::try_from(number).ok();
@@ -192,7 +192,7 @@ impl Holder {
         }
     }
 
-    /// Signals the group, and continues it so that stopped processes act on the signal.
+    /// Sends `signal` to the process group, followed by SIGCONT so that stopped processes act on it.
     fn send(&mut self, signal: Signal) {
         self.is_signalled = true;
         let _ = killpg(self.group, signal).and_then(|()| killpg(self.group, SIGCONT));

@@ -36,7 +36,7 @@ pub(crate) use tie::{Contender, Turn};
 /// The base of the exit code for a command killed by a signal. As in a shell, the signal number is added.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The time to wait, after a signal, for the pending creation of the queue node, so that the node can be removed.
+/// The time to wait for an in-flight request that creates the queue node when a signal arrives. The node is then removed.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
 /// The maximum time spent checking whether this host is drained after the lock is granted.

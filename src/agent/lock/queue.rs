@@ -28,7 +28,7 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of one attempt to create a node. It exceeds the time for which a member waits for a leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The timeout of the release; after it the lock is left to expire.
+/// The timeout for releasing the lock. If the release times out, the lock is left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error codes that mean our node is gone: the key is missing, or has a different value.
@@ -134,7 +134,8 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Extend the deadline, because it is too early if creating the node had to wait a long time for a leader.
+                // Extend the deadline, so that the renewal has time to run. A long wait for a leader while creating the node
+                // may have used up most of the time.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
@@ -206,8 +207,8 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Renews the node until that is no longer possible. Returns the reason, early enough to terminate a command before
-    /// another process is granted the lock.
+    /// Keeps renewing the node, and returns only when the lock is lost. If renewals fail, this returns before the node
+    /// expires, so that the command can be terminated before another process gets the lock.
     pub(super) async fn keep(&mut self) -> LockError {
         let client = self.client;
         loop {

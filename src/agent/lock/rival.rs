@@ -23,22 +23,22 @@ const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 /// The timeout for reading the queues: longer than a member waits for a leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The consecutive failed reads after which the failure is reported.
+/// The number of consecutive failed reads of the other keyspace before the error is shown to the user.
 const FAILURES_MAX: u32 = 5;
 
 /// The reason why the other keyspace was not read.
 #[derive(Debug, thiserror::Error)]
 enum Unread {
-    /// A retry may succeed.
+    /// A transient failure, such as a timeout. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// No endpoint has responded in HTTP/1, as in an outage, or at a port for gRPC alone.
+    /// No endpoint responded over HTTP/1. Either the cluster is down, or the endpoints serve only gRPC.
     #[error("{0}")]
     Disconnected(String),
     /// This client cannot access the keyspace, so the lock may have a holder there.
     #[error("{0}")]
     Hidden(String),
-    /// Access to the lock's exact name is denied, and the readable spellings of the name have no holder.
+    /// Access to the lock's exact name is denied. Other spellings, such as `a` for `/a`, are readable and have no holder.
     #[error("{0}")]
     PartlyHidden(String),
 }
@@ -48,7 +48,7 @@ pub(crate) struct Rivals {
     client: Arc<Client>,
     /// The local daemon, tried once as a fallback if the endpoints hide the other keyspace. `None` after that attempt.
     daemon: Option<LocalDaemon>,
-    /// The keyspace of the caller.
+    /// The keyspace in which this process queues for the lock. The rivals are in the other keyspace.
     api: Api,
     name: String,
     polling: Backoff,
@@ -75,7 +75,8 @@ impl Rivals {
 
     /// Reads the rivals linearizably, and returns the next step for `contender`. Sleeps before returning [`Turn::Wait`].
     ///
-    /// Between two calls, a v3 contender must have received a response from its endpoint.
+    /// A v3 caller must get a response from its endpoint between two calls. That rules out an outage, so repeated connection
+    /// failures here can be taken to mean that the endpoint serves only gRPC.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -134,7 +135,9 @@ impl Rivals {
         }
     }
 
-    /// Reads the rivals from the endpoints. Falls back to the local socket, which alone serves v2 after a migration from etcd.
+    /// Reads the rivals from the endpoints, or from the local socket if the endpoints hide the other keyspace.
+    ///
+    /// After a migration from etcd, only the local socket serves v2.
     async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
         let read = self.read().await;
         if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
@@ -252,7 +255,7 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
     }
 }
 
-/// Succeeds if an error means that the cluster has no v3 keyspace.
+/// Returns `Ok` if `error` means that the cluster has no v3 keyspace, and therefore no v3 rivals.
 async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread> {
     let has_keyspace = match error.fault() {
         Fault::Unavailable => return Err(Unread::Unavailable(error.to_string())),
@@ -271,7 +274,9 @@ async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread>
     Ok(())
 }
 
-/// Returns the prefixes of the v3 queues of a v2 name: as it was given, and with and without a slash at each end.
+/// Returns the key prefixes of all v3 queues that correspond to the v2 lock `name`, starting with its exact spelling.
+///
+/// v2 ignores leading and trailing slashes, whereas v3 treats `a`, `/a`, `a/` and `/a/` as four different locks.
 fn list_prefixes(name: &str) -> Vec<String> {
     let mut prefixes = vec![format!("{name}/")];
     let clean = clean_key(name);
@@ -285,14 +290,18 @@ fn list_prefixes(name: &str) -> Vec<String> {
     prefixes
 }
 
-/// Returns whether a key is `NAME/LEASE` of another process, and not data or a part of a lock with a longer name.
+/// Returns whether `found` is a rival's entry in the lock's queue. Such a key consists of `prefix` and its lease id in hex.
+///
+/// This excludes ordinary data and nested locks under the same prefix. It also excludes the holder that started this
+/// process.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
     found.lease != 0
         && found.key == format!("{prefix}{:x}", found.lease)
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
 }
 
-/// Returns whether this process was started by `holder`, according to `variable`. Waiting for that holder would deadlock.
+/// Returns whether the environment variable `variable` shows that the lock holder `holder` started this process.
+/// Waiting for that holder would deadlock.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }

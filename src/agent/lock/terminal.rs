@@ -27,14 +27,14 @@ impl Terminal {
         Some(terminal)
     }
 
-    /// Gives the foreground to the command. Returns `false` while another job has it.
+    /// Makes the command the terminal's foreground process group. Returns `false` if another shell job is in the foreground.
     pub(super) fn lend(&self) -> bool {
         let is_foreground = self.is_lent() || self.pass(getpgrp(), self.command);
         // Send SIGCONT, because the command may have been stopped for using the terminal from the background.
         is_foreground && killpg(self.command, Signal::SIGCONT).is_ok()
     }
 
-    /// Returns whether the command has the foreground.
+    /// Returns whether the command is the terminal's foreground process group.
     pub(super) fn is_lent(&self) -> bool {
         tcgetpgrp(&self.device) == Ok(self.command)
     }

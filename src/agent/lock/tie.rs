@@ -10,7 +10,7 @@
 
 use crate::agent::hook::Api;
 
-/// The prefix of the first word of a contender's value, which lists the ids of the rivals that it has yielded to.
+/// The marker at the start of a contender's value that introduces the ids of the rivals it has yielded to.
 const NOTE: &str = "after=";
 
 /// The process at the head of a lock's queue.

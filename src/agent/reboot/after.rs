@@ -24,7 +24,7 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
     let boot = system::read_boot_id().await?;
 
     loop {
-        // Lock the record anew in each round, so that a host that does not recover can be rebooted again in between.
+        // Hold the file lock for one iteration only, so that `etcdctl reboot` can still run if the host does not recover.
         let Some(record) = PendingFile::try_open()? else {
             progress.wait_for("etcdctl reboot").await;
             continue;
@@ -67,7 +67,7 @@ async fn advance(
     let mut failure = None;
     let mut services = Vec::new();
     if let Some(daemon) = &daemon {
-        // Fetch the records first, because this linearizable read also proves that a member has caught up.
+        // Fetch the host's drains and turns first. The read is linearizable, so it also proves that a member has caught up.
         records = daemon.fetch_records().await?;
         failure = daemon.find_failure().await?;
         services = daemon.read_report().await?.items.services;
@@ -171,7 +171,7 @@ pub(super) async fn give_back(
     if let Some(daemon) = find_daemon(session, pending)?
         && let Some(records) = daemon.fetch_records().await?
     {
-        // End the drain even if there is none, so that a delayed drain request is rejected.
+        // Send `end_drain` even if the host is not drained, so that a drain request that is still in flight gets rejected.
         daemon.end_drain().await?;
 
         // Wait for the services to come back first, because the next host may go down as soon as the lock is free.
@@ -200,7 +200,7 @@ pub(super) async fn give_back(
         .await
 }
 
-/// Returns the daemon, if the host had one when it took the lock.
+/// Returns a client for the local daemon, or `None` if the host had no daemon when it took the reboot lock.
 fn find_daemon(
     session: &impl RebootSession,
     pending: &Pending,

@@ -55,7 +55,7 @@ struct Reboot<'a, S> {
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// The time for which this attempt waits for a failing follower.
+    /// The time that a failing follower hook gets to recover before this reboot attempt is cancelled.
     follower_grace: Duration,
     progress: Progress,
 }
@@ -124,7 +124,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         })
     }
 
-    /// Determines this host's name and role. Requires a response from the cluster first, as the daemon may still be starting.
+    /// Asks the local daemon for this host's name and role.
+    ///
+    /// Reads the reboot lock first to check that the cluster responds, because a starting daemon may have no socket yet.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -138,7 +140,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Takes steps until the host may go down.
+    /// Runs the steps that precede the reboot, until the host is ready to shut down.
     async fn prepare(&mut self) -> Result<(), RebootError> {
         while let Err(failure) = limit(self.identify()).await {
             self.progress.recover(self.session, failure).await?;
@@ -179,8 +181,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         match pause {
             RebootPause::Nothing => {}
             RebootPause::Restraint(reason) => {
-                // Unlock the record, because this wait may take days. A manual reboot, or the cleanup of the previous
-                // reboot, may need the record meanwhile.
+                // Unlock the pending-reboot file, because this wait may take days. A manual reboot, or the cleanup of the
+                // previous reboot, may need the file meanwhile.
                 self.record = None;
                 self.pending = None;
                 restraint::wait_for_change(self.window, &reason).await;
@@ -262,7 +264,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // Leave the queue if the lock is blocked by `--max` or by locksmith, because the queue knows about neither.
+                // Leave the cluster's reboot queue if `--max` or locksmith blocks the lock. The queue knows about neither,
+                // so this host would hold up the hosts behind it.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -299,7 +302,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Gives a follower time to recover, and then calls this attempt off, so that the lock is free for other hosts.
+    /// Waits for a failing follower hook to recover. After the grace period, cancels this attempt to free the reboot lock.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -337,7 +340,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Start a new record, because any earlier attempt has lost its lock and its services are no longer awaited.
+        // Reset the pending reboot, because any earlier attempt has lost the lock and its services are no longer awaited.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -346,7 +349,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
         let taken = lock.take(self.session.client(), &self.own).await;
         if matches!(taken, Err(RebootFailure::Fatal(_))) {
-            // Remove the record: the lock was not taken, and a cleanup would be refused for the same reason.
+            // Delete the pending-reboot file. There is no lock to release, and trying to would fail with the same error.
             self.forget()?;
         }
         taken?;
@@ -359,7 +362,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Drains this host if the cluster can spare it. Otherwise releases the lock, and stays in the cluster's queue.
     ///
-    /// The record stays on disk, so that the queue entry is cleaned up even if this process is killed.
+    /// The pending-reboot file stays on disk, so that the queue entry is cleaned up even if this process is killed.
     async fn drain(&mut self, services: &[LocalService]) -> Result<RebootPause, RebootFailure> {
         self.note_services(services)?;
         let Some(daemon) = &self.daemon else {
@@ -399,7 +402,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // Do not leave if the host is drained, because the request was then accepted and only its response was lost.
+        // Skip this if the host is drained. The cluster has then already granted the reboot, and only its response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -407,7 +410,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Returns whether the local daemon has started during the wait.
+    /// Returns whether a local daemon has appeared since this reboot started without one.
     ///
     /// Returns false once this attempt may hold the lock, because the holder's identity must not change.
     fn has_new_daemon(&self) -> bool {
@@ -503,8 +506,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
 /// Describes a rollout turn on this host that the reboot must wait for, if any.
 ///
-/// From cluster version 5 on, only running turns count, so a broken host may reboot. If the host `will_ask` the cluster for
-/// permission, this returns `None`, because the cluster itself then delays the reboot.
+/// Below cluster version 5, any turn of this host delays the reboot. From version 5 on, only a running turn does, so that a
+/// host whose change has failed can reboot.
+///
+/// `will_ask` means that the host has yet to ask the cluster for permission to reboot. From version 5 on, the result is then
+/// `None`, because the cluster itself delays the reboot.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_rule && will_ask {
         return None;

@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 use crate::agent::lock::LockError;
 use crate::client::{self, Answer, Fault, RecordError};
 
-/// The reason why a reboot, or a change of its lock, has not taken place.
+/// An error that prevents a reboot, or an update of the reboot lock.
 pub(crate) enum RebootError {
     /// A local file operation or command failed.
     Local(String),
@@ -14,7 +14,7 @@ pub(crate) enum RebootError {
     Refused(String),
     Client(client::Error),
     Records(RecordError),
-    /// A request for the lock got this response instead of a success.
+    /// The error response to a request that reads or writes the reboot lock.
     LockResponse(Box<Answer>),
     SignalHandler(LockError),
     Interrupted(Signal),
@@ -25,7 +25,7 @@ pub(crate) enum RebootError {
 pub(crate) enum RebootFailure {
     /// The lock has changed since it was read.
     Conflict,
-    /// A retry may succeed.
+    /// A transient failure, such as a cluster outage. A retry may succeed.
     Unavailable(RebootError),
     Fatal(RebootError),
 }

@@ -1,7 +1,7 @@
 //! Reading and changing the reboot lock.
 //!
-//! locksmith drops the fields that it does not know, so the name and the kind of each holder are in a key of their own.
-//! One transaction changes both.
+//! Each holder's name and kind are stored in a separate key, because locksmith drops unknown fields when it rewrites
+//! the lock. The lock and that key are updated in one transaction.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::fleet::rollout::semaphore::{Note, Semaphore};
 pub(crate) struct Lock {
     pub(crate) semaphore: Semaphore,
     pub(crate) holders: Vec<Holder>,
-    /// The `modifiedIndex`; none if the key does not exist.
+    /// The `modifiedIndex` of the lock's key, or `None` if the key does not exist.
     index: Option<u64>,
 }
 

@@ -45,7 +45,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) trait RebootSession {
     fn client(&self) -> &Arc<Client>;
 
-    /// Creates a client with the same settings for one address.
+    /// Creates a client that uses this session's settings, but connects only to `address`.
     fn connect(&self, address: Address) -> Client;
 
     /// Lists the voting members. Probes their health only if `checks` is set, because that costs a request to each.

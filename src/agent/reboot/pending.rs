@@ -1,4 +1,4 @@
-//! The record of a reboot on this host, from before the lock is taken until it is released.
+//! The file that records a pending reboot. It is written before the reboot lock is taken, and removed after its release.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -70,11 +70,11 @@ pub(super) struct PendingFile {
 }
 
 impl PendingFile {
-    /// Locks the record. Returns none while another process has it.
+    /// Takes an exclusive lock on the pending-reboot file. Returns `None` if another process holds that lock.
     pub(super) fn try_open() -> Result<Option<Self>, RebootError> {
         let failed = |error| RebootError::Local(format!("cannot lock {DIRECTORY}: {error}"));
 
-        // Restrict an existing directory too, because whoever can open the directory can lock it.
+        // Restrict the permissions even if the directory already exists, because any user who can open it can lock it.
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)

@@ -2,7 +2,7 @@
 //!
 //! Each decision depends only on the current state, so a step may fail, be repeated, or be taken over by another process.
 
-/// The fewest voters that keep their quorum while one is down.
+/// The minimum number of voters with which a cluster keeps its quorum while one voter reboots.
 const VOTERS_MIN: usize = 3;
 
 /// A holder of the reboot lock.
@@ -21,7 +21,7 @@ impl Holder {
     }
 }
 
-/// A voting member.
+/// The name and health of a voting member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
     pub(crate) name: String,
@@ -38,7 +38,7 @@ pub(super) struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    /// Returns whether this host holds the lock. The name counts too, since clones of an image may share a machine id.
+    /// Returns whether this host holds the lock. Compares the host name too, because cloned hosts may share a machine id.
     pub(super) fn is_held(&self) -> bool {
         let is_own = |holder: &Holder| holder.id == self.own.id && holder.name == self.own.name;
         self.holders.iter().any(is_own)

@@ -27,7 +27,7 @@ pub(super) async fn find_restraint(window: Option<RebootWindow>) -> Option<Strin
     }
 }
 
-/// Waits until a restraint has ended or changed.
+/// Waits until the reason for delaying the reboot is gone, or differs from `known`.
 pub(super) async fn wait_for_change(window: Option<RebootWindow>, known: &str) {
     while find_restraint(window).await.as_deref() == Some(known) {
         sleep(CHECK_INTERVAL).await;
@@ -36,7 +36,8 @@ pub(super) async fn wait_for_change(window: Option<RebootWindow>, known: &str) {
 
 /// Asks logind for an inhibitor that blocks shutdown, and describes it.
 ///
-/// `systemctl reboot` is no substitute: it ignores inhibitors up to systemd 256, and would refuse only after the drain.
+/// This check cannot be left to `systemctl reboot`. Up to systemd 256, that command ignores inhibitors. Later
+/// versions refuse to reboot, but by then the host is already drained.
 async fn find_inhibitor() -> Option<String> {
     let call = [
         "--json=short",

@@ -60,7 +60,7 @@ pub(super) fn find_package_change() -> Option<String> {
     Some(format!("the package manager, which holds {path}"))
 }
 
-/// Starts the unit that releases the lock, now and at each boot.
+/// Starts and enables `etcd-reboot-finish.service`, which releases the reboot lock.
 pub(super) async fn arrange_finish() -> Result<(), RebootError> {
     let unit = "etcd-reboot-finish.service";
     require(&["enable", "--now", "--no-block", unit])

@@ -20,7 +20,7 @@ const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 /// For each of [`DAYS`], whether a window opens on it.
 type Days = [bool; 7];
 
-/// A window that opens at a local time, and stays open for a length of elapsed time.
+/// A recurring period in which reboots are allowed. It starts at a local wall-clock time, and lasts for a fixed duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RebootWindow {
     days: Days,
@@ -51,7 +51,7 @@ type WindowVariables = BTreeMap<String, String>;
 pub(crate) struct InvalidWindowLine(usize, String);
 
 impl RebootWindow {
-    /// Parses a window; none if both texts are empty.
+    /// Parses a reboot window. Returns `None` if both `start` and `length` are empty.
     pub(crate) fn parse(start: &str, length: &str) -> Result<Option<Self>, InvalidWindow> {
         match (start.trim(), length.trim()) {
             ("", "") => Ok(None),
@@ -70,7 +70,8 @@ impl RebootWindow {
 
     /// Returns the time at which the window next opens, or `None` while it is open.
     ///
-    /// At a daylight saving change, a skipped start time moves later by the gap, and a repeated time uses its first occurrence.
+    /// If a daylight saving change skips the start time, the window opens later by the length of the gap. If the start time
+    /// occurs twice, the window opens at the first occurrence.
     pub(crate) fn find_opening(&self, now: &Zoned) -> Option<Zoned> {
         let dates = now.date().saturating_sub(8.days()).series(1.day());
         let is_open = |start: &Zoned| now.duration_since(start).unsigned_abs() <= self.length;

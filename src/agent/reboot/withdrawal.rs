@@ -11,7 +11,7 @@ use crate::fleet::rollout::to_service_keys;
 /// The maximum wait for a drained host's announcers and locks to withdraw. The shutdown stops any that remain.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// The maximum wait after the stop delay for a follower hook to apply a withdrawal, if its confirmation is optional.
+/// The maximum wait for a follower hook whose confirmation of a withdrawal is optional. It is added to the stop delay.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The unfinished part of a reboot's drain.

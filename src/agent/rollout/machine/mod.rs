@@ -23,7 +23,7 @@ pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 /// The interval for resending the last request, in case a restore has lost it or a watch has missed an update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The settings of a hook.
+/// The hook settings that affect the rollout state machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     /// The number of hosts that may change at once. `None` without `rollout`, in which case the host does not coordinate.
@@ -51,7 +51,7 @@ pub(crate) struct Attempt {
     can_roll_back: bool,
 }
 
-/// The part of the machine that survives a crash.
+/// The part of the machine's state that is persisted to disk, so that it survives a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Progress {
@@ -63,7 +63,7 @@ pub(crate) enum Progress {
         attempt: Attempt,
         reason: String,
     },
-    /// The host is as it was before the failure: `phase` is `RolledBack` or `Rejected`.
+    /// The change has failed, and the host has its previous files. `phase` is `RolledBack` or `Rejected`.
     Undone {
         view: View,
         phase: Phase,
@@ -100,7 +100,8 @@ pub(crate) enum Outcome {
     Untouched(String),
     /// A fault of the host, such as a full disk, stopped the change before any file was replaced.
     Unable(String),
-    /// The services could not be withdrawn, for this reason, and nothing was touched. That is never the change's fault.
+    /// The services could not be withdrawn, so no file was touched. Holds the reason. This does not count as a failed
+    /// change.
     Postponed(String),
     Failed(String),
     /// The change was abandoned for a newer target, which is applied in the same turn.
@@ -118,11 +119,12 @@ pub(crate) struct Machine {
     save_error: Option<String>,
     /// The progress to restore if the pending change is cancelled before it is applied.
     before: Option<Progress>,
-    /// The last successfully applied view, kept until it is reported. Reporting it frees the turn even if keys keep changing.
+    /// The version of the keys that was last applied successfully, kept until it is reported to the cluster.
+    /// That report releases the turn, even if the keys have changed again.
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
-    /// The reason why the last change could not begin, until the next request for a turn.
+    /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
     /// The latest value of [`HookFacts::confirmed`] that was sent to the cluster.
@@ -137,7 +139,7 @@ pub(crate) struct Machine {
     obstacle: Option<(Obstacle, Instant)>,
     /// The detailed reason why the last request for a turn was refused. Available from cluster version 6 on.
     blocker: Option<ListedBlocker>,
-    /// The error of the last request.
+    /// The error message, if the last request to the cluster failed.
     error: Option<String>,
     saving: Timer,
     sending: Timer,
@@ -157,7 +159,7 @@ impl Attempt {
 }
 
 impl Progress {
-    /// Returns the change that has neither passed nor been undone.
+    /// Returns the attempt that is in progress, or that has failed and is not rolled back yet.
     fn unfinished(&self) -> Option<&Attempt> {
         match self {
             Self::Changing(attempt) | Self::Failed { attempt, .. } => Some(attempt),
@@ -167,7 +169,7 @@ impl Progress {
 }
 
 impl Machine {
-    /// Creates the machine of a hook that starts with the progress that it has saved last.
+    /// Creates the state machine, resuming from the progress that the hook last saved to disk.
     pub(crate) fn new(options: Options, saved: Progress) -> Self {
         Self {
             options,
@@ -211,7 +213,8 @@ impl Machine {
             (&old.view.state, &old.view.content, old.is_new)
                 == (&target.view.state, &target.view.content, target.is_new)
         };
-        // While halted, ask again even for equal values, because the halt may not apply to them at a newer index.
+        // If the rollout is halted, request a turn again even if the values are unchanged. The halt may not apply to
+        // the same values at a newer index.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.news.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same)) {
             self.asking = Timer::default();
@@ -244,7 +247,7 @@ impl Machine {
 
     /// Repeats a completed rollback, because another program has changed the files since.
     ///
-    /// Does nothing with `rollout`, because the host no longer has a turn.
+    /// Does nothing if the hook sets `rollout`, because the host no longer has a turn.
     pub(crate) fn repair_rollback(&mut self) {
         if let Progress::Undone {
             view,
@@ -258,9 +261,10 @@ impl Machine {
         }
     }
 
-    /// Rolls back a change that a crash has interrupted, if the keys are unreadable. The change may have cut the host off.
+    /// Rolls back a change that a crash has interrupted, if the keys cannot be read. The change itself may have disconnected
+    /// the host from the cluster. It is retried later.
     ///
-    /// The change is retried later. Does nothing with `rollout`, because an operator may have released the turn.
+    /// Does nothing if the hook sets `rollout`, because an operator may have released the turn.
     pub(crate) fn undo_interrupted(&mut self) {
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
@@ -301,7 +305,7 @@ impl Machine {
         self.applying.next_delay()
     }
 
-    /// Returns the next action.
+    /// Returns what the caller must do next. If nothing is due at `now`, that is to wait.
     pub(crate) fn next(&mut self, now: Instant) -> Action {
         let mut wake = None;
         let action = self.decide(now, &mut wake);
@@ -315,8 +319,8 @@ impl Machine {
         }
 
         let is_broken = matches!(self.progress, Progress::Failed { .. });
-        // Wait until the progress is saved, with two exceptions for a full disk: a broken host must still report and roll
-        // back, and a host that cannot begin must release its turn.
+        // Do nothing else until the progress is saved. There are two exceptions, because the disk may be full. A host whose
+        // change has failed must still report and roll back. A host that cannot begin a change must release its turn.
         if !is_saved && !is_broken && self.inability.is_none() {
             return None;
         }
@@ -398,7 +402,8 @@ impl Machine {
             return;
         };
 
-        // Inherit `can_roll_back` from the previous attempt, because the target no longer shows that the service was live.
+        // When retrying a hook that has never succeeded, keep `can_roll_back` from the previous attempt. That attempt
+        // may have stopped the service, so `target` no longer shows that there was a working state to restore.
         let was_live = self.is_novice()
             && self
                 .progress
@@ -511,7 +516,8 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // Keep the backoff on a host that has never succeeded, because there may be no halt to stop its retries.
+            // Keep the backoff if the hook has never succeeded on this host. Its failure may not halt the rollout, so it
+            // would otherwise retry in a tight loop.
             self.applying = if self.is_novice() {
                 Timer {
                     at: Some(now + self.retry_delay()),

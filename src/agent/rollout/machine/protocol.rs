@@ -9,10 +9,13 @@ use crate::fleet::rollout::{
     Response, RolloutStep, TurnNews, Verdict, View,
 };
 
-/// The polling interval for a turn, used when no watch would signal it. A refused request causes no write.
+/// The interval between requests for a turn when no watch would signal it. It can be short, because a refusal writes
+/// nothing.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay after a halt or an error. Below cluster version 5 it also follows each turn, to let waiting hosts go first.
+/// The delay before the next request after a halt or an error.
+///
+/// Below cluster version 5, a host also waits this long after its turn, to let waiting hosts go first.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Machine {
@@ -20,7 +23,8 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Cancel the retry delay so that the new facts are sent soon. A broken host sends them with its failure report.
+            // Cancel the retry delay, so that the new facts are sent soon. After a failed change this is unnecessary,
+            // because the failure report carries them.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -33,7 +37,7 @@ impl Machine {
         self.news.as_ref()
     }
 
-    /// Returns the cause of the wait for a turn; none below cluster version 6.
+    /// Returns what blocks this host from getting its turn. Always `None` below cluster version 6.
     pub(crate) fn blocker(&self) -> Option<&ListedBlocker> {
         self.obstacle.as_ref().and(self.blocker.as_ref())
     }
@@ -157,7 +161,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // Do not claim an unfinished turn for a host that has never succeeded, because it releases its turn on failure.
+        // A hook that has never succeeded releases its turn when it fails. So request a new turn for its retry, instead of
+        // resuming the old turn as `Unfinished`.
         let is_between_tries = self.is_novice() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
         let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
@@ -206,7 +211,8 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // Advance `confirmed` only in a request about the current target, because older files prove nothing about it.
+        // Confirm the latest probe only if this request describes the current target. A report about an older version of the
+        // keys does not show that the host has seen the current keys.
         let is_about_target = self
             .target
             .as_ref()

@@ -32,7 +32,7 @@ impl Machine {
         self.save_error.as_ref().or(self.inability.as_ref())
     }
 
-    /// Returns the failure of the last change, until the next one begins.
+    /// Returns the failure of the last change, if any. Returns `None` once another change has begun.
     pub(crate) fn find_failure(&self) -> Option<HookFailure> {
         let (view, reason, is_rolling_back) = match &self.progress {
             Progress::Settled | Progress::Changing(_) => return None,

@@ -12,7 +12,7 @@ pub(crate) struct TurnPlan {
     pub(crate) is_resumed: bool,
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
-    /// The time that `verify` gets to pass, and that the services get to return after the hold.
+    /// The timeout for `verify` to pass. It also limits the wait for the services to be announced again after `hold`.
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
@@ -50,7 +50,7 @@ pub(crate) struct Observation {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceStatus {
     pub(crate) announcement: Announcement,
-    /// Whether the last write or removal of its key still waits for the stop delay or a follower.
+    /// Whether the announcer is still waiting for the stop delay or a follower hook, after writing or removing its key.
     pub(crate) is_settling: bool,
     /// A follower hook that has not yet applied the last write or removal of the service's key.
     pub(crate) follower: Option<AwaitedFollower>,
@@ -62,7 +62,9 @@ pub(crate) struct ServiceStatus {
     pub(crate) is_taken_over: bool,
 }
 
-/// The state of an announcer. If a key has several announcers, the greatest variant applies.
+/// The state of an announcer.
+///
+/// The order of the variants matters: if a key has several announcers, the variant declared last wins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Announcement {
     #[default]
@@ -71,13 +73,13 @@ pub(crate) enum Announcement {
     Announced,
     /// The service would be announced if the host were not drained.
     Drained,
-    /// The service is starting, failing or withheld, as this text says.
+    /// The service is not announced. The string says whether it is starting, failing or withheld.
     Absent(String),
     /// The announcer cannot reach the cluster, so its key may or may not exist.
     Disconnected,
 }
 
-/// A follower that an announcer waits for.
+/// A hook that reads an announced key, and has not yet applied the key's last change.
 #[derive(Clone, Debug)]
 pub(crate) struct AwaitedFollower {
     /// A phrase such as "the hook nginx on lb1".

@@ -37,7 +37,8 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time after an outage in which announcers and followers are still catching up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time for which waiting can pause the timeout of the command or `verify`, or delay a rollback.
+/// The maximum time for which an outage or a slow follower can pause the timeout of the command or `verify`, or delay a
+/// rollback.
 ///
 /// A limit is needed because the change itself may have cut the host off, so that only a rollback ends the outage.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
@@ -45,13 +46,13 @@ const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 /// The time that an announcer normally takes to notice a started service. It counts towards [`TurnPlan::hold`].
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The time after [`TurnPlan::hold`] for which a missing service is awaited even if a newer change is ready.
+/// The time that a missing service gets to come back after [`TurnPlan::hold`], before a newer change may end the wait.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
-/// The longest wait for the services after a rollback that has passed `verify`.
+/// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
 const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 
-/// The next thing to do. Each action but `Wait` and `Terminate` is returned once.
+/// The next action for the caller. Only `Wait` and `Terminate` are repeated while their condition lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnAction {
     Wait,
@@ -73,20 +74,20 @@ pub(crate) enum TurnAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnEnd {
     Passed,
-    /// A rollback has passed `verify`, but a service is missing, as this text says.
+    /// A rollback has passed `verify`, but a service was not announced again. The string describes that service.
     PassedWithout(String),
-    /// Nothing was touched, for this reason. The change is tried again later.
+    /// The turn ended before any file was touched, and the change is retried later. The string is the reason.
     Postponed(String),
     /// A newer change arrived while the turn was waiting for the service to become healthy.
     Superseded,
     CommandFailed,
     VerifyFailed,
-    /// `verify` has failed after passing for this long.
+    /// `verify` passed at first, and then failed. Holds the time for which it was passing.
     Relapsed(Duration),
     NotBack(Loss),
 }
 
-/// The way in which a service has failed to return.
+/// The reason why a service was not announced again after a change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Loss {
     #[error("the service of {0} has died after the command; see its log")]
@@ -181,7 +182,7 @@ impl Turn {
         self.phase
     }
 
-    /// Returns what the turn is waiting for, apart from its own service.
+    /// Returns the outage or follower hook that the turn is waiting for, if any.
     pub(crate) fn delay(&self) -> Option<&Delay> {
         self.delay.as_ref()
     }
@@ -203,7 +204,7 @@ impl Turn {
         !self.plan.hold.is_zero() || !self.services.is_empty()
     }
 
-    /// Returns the next action.
+    /// Advances the turn with the latest observation of the host, and returns what the caller must do next.
     pub(crate) fn next(&mut self, observed: &Observation, now: Instant) -> TurnAction {
         self.observe(observed, now);
         self.decide(observed)
@@ -260,7 +261,7 @@ impl Turn {
         })
     }
 
-    /// Advances the clocks, and updates the services.
+    /// Advances the phase's timers to `now`, and records the observed status of each service.
     fn observe(&mut self, observed: &Observation, now: Instant) {
         let elapsed = now.saturating_duration_since(self.now);
         self.now = now;
@@ -310,7 +311,8 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Also cap the pause in `Returning` for a hook that withholds no services, because it may have broken the network.
+        // Limit how long the timeout can be paused, because the change itself may have broken the network. In `Returning`,
+        // the limit applies only to a hook that withholds no services.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -348,7 +350,7 @@ impl Turn {
         self.decide(observed)
     }
 
-    /// Starts the phase's task with this action, if it is due.
+    /// Marks the phase's task as running and returns `action` if the task is due. Otherwise returns `Wait`.
     fn start(&mut self, action: TurnAction) -> TurnAction {
         if !matches!(self.task, Task::Due(due) if due <= self.now) {
             return TurnAction::Wait;
@@ -401,7 +403,7 @@ impl Turn {
         service.may_be_announced() || service.status.is_settling
     }
 
-    /// Returns the reason why waiting would not complete a withdrawal.
+    /// Describes why `service` cannot be withdrawn, if a follower hook is failing or the announcer has not reacted in time.
     fn find_withdrawal_fault(&self, service: &TrackedService) -> Option<String> {
         let key = &service.planned.key;
         if let Some(follower) = &service.status.follower

@@ -10,7 +10,7 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// The time after which a stopped announcer is no longer expected to restart. It exceeds the unit's `RestartSec`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time that a signal from the command may take to show in the announcer's status.
+/// The time allowed for an announcer's status to change after the hook's command has sent the announcer a signal.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time that another host gets to take over a service that has died and has no other instance.
@@ -100,16 +100,19 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // Accept a stop request only from a newly started announcer, because an older request predates the unit's start.
+            // The unit has started and exited. Treat that as deliberate only if a newly started announcer reports a stop
+            // request. The previous announcer's request refers to the stop before the unit started.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // Count a stopped unit as dead if the announcer saw a restart, because systemd forgets the start after a clean exit.
+            // A unit that is stopped after a restart request must have started and exited. It does not show as `Died`,
+            // because systemd forgets the start time after a clean exit.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // Wait until `verify` has passed, because the only evidence is the announcer, which may have restarted on its own.
+            // Only the announcer's exit hints at a crash here, and an announcer can restart independently of its service.
+            // So count the exit only after `verify` has passed.
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();

@@ -70,7 +70,8 @@ impl BackupStatus {
         };
 
         let succeeded_at = modified(directory.join(".last-success"));
-        // Without a record, fall back to the timer's stamp, because the unit of earlier releases wrote no record.
+        // If `.last-result` is missing, use the time when the timer last fired, because older releases did not write
+        // the file.
         let timer_stamp = modified(TIMER_STAMP);
         let elapsed_at = if record.is_none() { timer_stamp } else { None };
         let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));

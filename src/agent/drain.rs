@@ -1,7 +1,7 @@
 //! Tracks whether this host is drained, for announcers and locks.
 //!
-//! Only the local daemon knows the name of the host. While the daemon is down or has no quorum, the drains of that name
-//! are fetched from the other members.
+//! Only the local daemon knows the name of the host. While the daemon is down or has no quorum, the other members are asked
+//! for the host's drains by that name.
 
 use std::future::pending;
 use std::pin::pin;
@@ -248,7 +248,8 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision at which any drain last changed, which postpones the periodic check. `revision` must be up to date.
+    /// Records the revision of the latest drain change, as reported by a shared TTL renewal. This postpones the next poll,
+    /// so `revision` must not be stale.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -312,7 +313,7 @@ impl DrainWatch {
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
                 // Assume that the host is not drained if an optional daemon is unreachable. `check` does not assume this,
-                // because its timeout may be too short to tell.
+                // because its timeout may be too short to tell a slow daemon from an unreachable one.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }

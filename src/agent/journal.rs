@@ -41,7 +41,7 @@ pub(crate) async fn read_last_lines(units: &BTreeSet<String>, since: u64) -> Str
     let mut journals = Vec::from_iter(join_all(reads).await.into_iter().flatten());
     journals.retain(|(_, text)| !text.trim().is_empty());
 
-    // Share the space equally, so that a talkative unit cannot displace the one that has failed.
+    // Give each unit an equal share of the size limit, so that a verbose unit cannot crowd out the unit that failed.
     let sections = journals
         .iter()
         .map(|(unit, text)| format_section(unit, text, JOURNAL_BYTES_MAX / journals.len()));
@@ -98,7 +98,7 @@ async fn run_journalctl(arguments: &[&str]) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Returns a heading, and as many of the last lines as fit.
+/// Formats a heading for `unit`, followed by as many of the last lines of `text` as fit in `bytes_max`.
 fn format_section(unit: &str, text: &str, bytes_max: usize) -> String {
     let heading = format!("-- journal of {unit} --");
     let mut size = heading.len() + 1;

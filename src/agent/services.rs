@@ -31,7 +31,9 @@ pub(crate) struct LocalService {
 }
 
 impl LocalService {
-    /// Returns the statuses of this service's announcers. Falls back to the bare key, because 0.2.0 reports no keyspace.
+    /// Returns the statuses of this service's announcers.
+    ///
+    /// If none matches both keyspace and key, matches by key alone, because announcers of release 0.2.0 report no keyspace.
     pub(crate) fn select<'a>(&self, announcers: &'a [Item]) -> impl Iterator<Item = &'a Item> {
         let has_exact = announcers.iter().any(|item| item.label() == self.name);
         announcers.iter().filter(move |item| {
@@ -65,7 +67,9 @@ impl LocalService {
     }
 }
 
-/// A service's progress towards being announced again. If a key has several announcers, the greatest variant applies.
+/// A service's progress towards being announced again.
+///
+/// The order of the variants matters: if a key has several announcers, the variant declared last wins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServiceReturn {
     /// No announcer runs.
@@ -105,7 +109,7 @@ pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
 ///
 /// # Errors
 ///
-/// The caller may not read the report, or no daemon responds.
+/// The caller lacks permission to read the report, or no daemon responds.
 pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> {
     let deadline = Instant::now() + DAEMON_TIMEOUT;
     loop {
@@ -126,7 +130,7 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
     }
 }
 
-/// Lists the services that may be announced, and the healthy services that are withdrawn only because of a drain.
+/// Lists the services whose keys may currently exist, and the healthy services that are withdrawn only because of a drain.
 pub(crate) fn list_reported(report: &Report) -> Vec<LocalService> {
     let items = report.items.services.iter();
     let live = items.filter(|item| may_be_announced(item) || is_only_drained(item));
@@ -169,7 +173,7 @@ pub(super) fn to_unit(announcer: &Item) -> Option<&str> {
     announcer.announcer.as_ref()?.unit.as_deref()
 }
 
-/// Returns whether the daemon is so new that its report may lack running services.
+/// Returns whether the daemon started so recently that some announcers may not have sent it their status yet.
 pub(crate) fn is_incomplete(report: &Report, now: Timestamp) -> bool {
     report.is_starting && now.as_millisecond() < report.started.saturating_add(STATUS_DELAY_MS)
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::process::Command;
 use tokio::time::timeout;
 
-/// The longest time for one run of `systemctl`.
+/// The timeout for one run of `systemctl`.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,InactiveExitTimestampMonotonic,BindsTo,Requires,PartOf";

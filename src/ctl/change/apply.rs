@@ -116,7 +116,7 @@ async fn apply(
         None => return Ok(()),
     };
 
-    // Bound the final check for warnings, because the wait may have ended when the cluster stopped responding.
+    // Put a timeout on the final check for warnings, because the cluster may have stopped responding during the wait.
     let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
     result
 }

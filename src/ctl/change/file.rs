@@ -111,7 +111,8 @@ impl LoadedKeys<'_> {
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
-        // Keep the first request's body out of the debug output, because an earlier apply may have marked the keys as secret.
+        // If debug output is on, first send the request with its bodies hidden. An earlier apply may have marked the keys as
+        // secret. If they are not secret, the request is repeated below with full output.
         if session.prints_bodies() {
             let masked = session.with_secrecy(true);
             let plan = masked.client.diff_keys(&self.wanted).await?;

@@ -110,7 +110,7 @@ impl HookGroups {
         Ok(changed)
     }
 
-    /// Lists the hook groups below whose prefix the keys file defines a hook.
+    /// Lists the hook groups in which the keys file defines at least one hook.
     fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
         let groups = self.0.iter();
         groups.filter(|group| wanted.keys.iter().any(|(key, _)| has_key(group, key)))
@@ -183,7 +183,8 @@ impl HookGroups {
 }
 
 impl HookChange<'_> {
-    /// Records in `changed` that this key replaces the hook on its hosts. Fails if the new definition does not parse.
+    /// Adds this hook to `changed`, replacing its old definition on each affected host. Fails if the new definition
+    /// is invalid.
     fn add_to(
         &self,
         changed: &mut ChangedHooks,
@@ -275,7 +276,7 @@ fn has_key(group: &HookGroup, key: &str) -> bool {
     })
 }
 
-/// Keeps only the line number of a parser's error, because the rest may quote the hook.
+/// Keeps only the line number of a parse error, because the rest of the message may quote secret parts of the hook.
 fn hide_details(error: &str) -> String {
     let hidden = "the reason is hidden, since it may quote a value";
     match error.split_once(':') {

@@ -63,7 +63,8 @@ async fn undo_halted(
 ) -> Result<(), String> {
     let request = UndoRequest {
         id,
-        // Allow the undo to empty a prefix, because the hosts that never applied the change still run with it empty.
+        // Force the undo even if it removes all keys of a prefix. That is safe, because the hosts that never applied
+        // the change are still running without those keys.
         force: true,
         message: "the rollout halted".to_owned(),
     };

@@ -58,7 +58,8 @@ impl ChangeReport {
         self.add(field, &text, json!(change))
     }
 
-    /// Prints the collected JSON and passes `outcome` on. Prints it after a failure too, because scripts need the change's ID.
+    /// Prints the collected JSON, and returns `outcome`. The JSON is printed even on failure, as scripts need the
+    /// change's ID.
     pub(super) fn finish(self, outcome: Result<(), Exit>) -> Result<(), Exit> {
         if self.fields.is_empty() {
             return outcome;

@@ -14,7 +14,8 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
-/// The maximum number of keys that `--wait` polls individually. For a larger change, it polls their tracked prefixes.
+/// The maximum number of changed keys that `--wait` queries individually. For a larger change, it queries the prefixes under
+/// which the change history tracks those keys.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]

@@ -125,8 +125,10 @@ impl ChangeWait<'_> {
         Ok(waited)
     }
 
-    /// Waits for and returns the change that decides the exit status: this command's change if its outcome is tracked,
-    /// or else the first earlier change in progress that does not succeed.
+    /// Waits for the change that decides the exit status, and returns it.
+    ///
+    /// That is this command's own change, if the coordinator tracks its outcome. Otherwise this waits for the changes
+    /// that were already in progress, and returns the first that does not succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,
@@ -252,7 +254,8 @@ impl ChangeWait<'_> {
                 undo: AutomaticUndo::Declined { reason },
                 ..
             }) => {
-                // Do not suggest a manual undo: the cluster's reason for declining may make that wrong or impossible too.
+                // Do not suggest `etcdctl undo`, because whatever prevented the automatic undo may also apply to a
+                // manual undo.
                 return format!(
                     "change {id} was not undone, because {reason}; correct the cause, and apply the file again"
                 );

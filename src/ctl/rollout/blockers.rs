@@ -51,7 +51,7 @@ pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
     waiters.collect()
 }
 
-/// Returns whether a host is waiting only because the rollout set it aside after a failure.
+/// Returns whether a host is waiting only because it was set aside: it has failed, and the rollout continues without it.
 pub(super) fn awaits_retry(host: &ListedHost) -> bool {
     host.blocker
         .as_ref()

@@ -16,12 +16,13 @@ use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 /// The time without progress after which a wait without `--timeout` gives up, unless a live host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// The time without progress after which a wait gives up on a running turn whose host has no readable report, so that
-/// its hook may have died. It exceeds the sum of a turn's default timeouts.
+/// The maximum time without progress for a running turn whose host report is unavailable. It applies without `--timeout`.
+///
+/// Without the report, a slow hook looks the same as a dead hook. The limit exceeds the sum of a turn's default timeouts.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The interval at which a long-running turn is checked and the deadline extended. A shorter cluster outage does not
-/// end the wait.
+/// The interval at which the deadline is extended while a long turn is still running. A cluster outage shorter than this does
+/// not end the wait.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.

@@ -323,8 +323,8 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Ignore failures from before a suspected or superseded change. In other cases, the hook may have been failing
-        // already, so an older failure is relevant.
+        // If this change is suspected or was superseded, show only failures that happened after it. Otherwise show older
+        // failures too, because the hook may have been failing before the change.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)
@@ -359,7 +359,7 @@ impl FollowedChange {
             return detail_hook(session, hook, halt.index).await;
         }
 
-        // Add no details if only the host's service is down: no step has failed, and the rollout's notes give the advice.
+        // Add no details if the hook's steps succeeded but its service is down. The notes on the rollout cover that case.
         let is_only_down = find_participant(&self.overview, hook)
             .is_some_and(|host| host.service_fault.is_some() && !host.phase.is_failure());
         if is_only_down {

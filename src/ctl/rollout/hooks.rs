@@ -143,7 +143,8 @@ pub(super) fn summarize_hook(hook: &HookResult) -> String {
     to_line(&line)
 }
 
-/// Returns detail lines for a hook: the step and output of a failure at `min_index` or later, or else commands to investigate.
+/// Returns the failed step and its output, if the hook has failed at `min_index` or later. Otherwise returns commands with
+/// which the user can investigate.
 pub(super) async fn detail_hook(
     session: &Session,
     hook: &HookResult,

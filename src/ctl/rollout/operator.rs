@@ -29,7 +29,7 @@ pub(super) async fn set_pause(
                 exit.message += &format!(": this needs write permission for {key}");
             }
 
-            // List the rollouts that were already updated, because the caller may lack permission for only this rollout.
+            // List the rollouts that were updated before the error, because permissions can differ between rollouts.
             exit.message
                 .extend(lines.iter().map(|line| format!("\n{line}")));
             return Err(exit);

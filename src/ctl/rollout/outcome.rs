@@ -27,11 +27,12 @@ const UNCONFIRMED: &str = "has not confirmed its files";
 pub(crate) enum WaitOutcome {
     /// Every host that is neither drained nor silent has applied the change.
     Applied,
-    /// The change has failed on a host. An automatic undo requires `is_proven`: the host authenticated under its name.
+    /// The change has failed on a host. `is_proven` means that the host's identity was authenticated, which is required for
+    /// an automatic undo.
     Halted {
         is_proven: bool,
     },
-    /// All hosts have applied the change, except for faulty hosts whose faults are not attributed to the change.
+    /// Some hosts have faults that are not attributed to the change. All other hosts have applied the change.
     FaultyHosts,
     /// A hook without `rollout` is failing, or some hook cannot start applying the keys.
     FailedHooks,
@@ -66,7 +67,8 @@ impl WaitReport {
 
     /// Builds and stores the failure message, with `remarks` at its end. Does nothing after a success.
     ///
-    /// Set `has_host_list` if the caller prints all hosts itself. The message then repeats only the hosts that have a remedy.
+    /// Set `has_host_list` if the caller prints all hosts itself. The message then lists only hosts with a suggested
+    /// command.
     pub(super) async fn explain(
         &mut self,
         session: &Session,
@@ -300,7 +302,7 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait timed out before an idle host confirmed its files. Such a host's phase may be stale.
+    /// Returns whether the wait timed out before an idle host responded to the probe. Such a host's phase may be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn

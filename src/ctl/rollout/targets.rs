@@ -22,7 +22,7 @@ use crate::fleet::rollout::{
 
 /// The state of the keys when a wait began (the target), and the hosts' confirmations received since.
 pub(super) struct WaitTargets {
-    /// The prefixes that the user has named. They are read instead of a hook's keys if the user may not read all of those.
+    /// The prefixes that the user has named. If the user may not read all keys that a hook watches, only these are read.
     prefixes: Vec<String>,
     /// The rollouts at the start of the wait, before the target keys were read.
     first: Overview,
@@ -45,8 +45,9 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's indexes when it confirmed the probe, and whether it has applied the keys since. This is kept across polls,
-/// because the host may already be applying a later change at the next poll.
+/// A host's response to the probe: its indexes at that time, and whether it has applied the keys since.
+///
+/// This is kept across polls, because the host may already be applying a later change at the next poll.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -85,8 +86,10 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up the last recorded change for hosts that have neither probe support nor a visible digest.
-    /// The history must track the named keys. Call it after [`WaitTargets::read`].
+    /// Finds target indexes in the change history, for hosts that cannot confirm probes and whose digest is hidden
+    /// from the user.
+    ///
+    /// This works only if the history tracks the watched keys. Call it after [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -111,7 +114,7 @@ impl WaitTargets {
         }
     }
 
-    /// Lists the rollouts whose hosts have not yet been asked to confirm their files. Empty below cluster version 5.
+    /// Lists the rollouts to which this wait has not yet sent a probe. Empty below cluster version 5.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
         let is_due = |group: &&Group| self.first.has_rule && !self.probes.contains_key(*group);
@@ -127,7 +130,8 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Drop the old probe if the rollout's probe number has gone back, because a restore from backup has then lost it.
+            // Discard our earlier probe if the rollout's probe counter has decreased, which means that a restore has
+            // lost it.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -171,7 +175,7 @@ impl WaitTargets {
             .iter()
             .any(|hook| hook.stage == HookStage::Applied);
 
-        // Skip silent hosts only once another host has shown that the keys work.
+        // Skip hosts that have stopped reporting, but only after another host has applied the keys successfully.
         self.left_out.clear();
         if (has_passed_in_rollout || has_passed_elsewhere) && !self.lacks_reports {
             let silent = self
@@ -314,8 +318,8 @@ impl WaitTargets {
                 .any(|host| (are_all_drained || self.is_pending(rollout, host)) && is_blocked(host))
     }
 
-    /// Checks whether a rollout only looks complete, because the awaited keys were reverted, or replaced after a failure.
-    /// Returns the explanation if so.
+    /// Returns an explanation if the awaited keys were reverted, or were replaced after a failure. The rollout then looks
+    /// complete, although the hosts do not run the awaited values.
     pub(super) async fn find_reversal(
         &self,
         client: &Arc<Client>,
@@ -330,7 +334,8 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // Read the keys again to confirm, because a host's digest also differs if it watches other keys than were read here.
+        // Read the keys again to confirm that they have changed. A different digest on the host does not prove it, because
+        // the host may watch a different set of keys.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -421,8 +426,8 @@ impl WaitTargets {
     }
 }
 
-/// Returns whether a host has applied its files and is idle. A host that is `Applied` but holds a turn does not count,
-/// because that record was restored from a backup.
+/// Returns whether a host has applied its files and is idle. Returns false if the host is `Applied` but still holds a turn,
+/// because that combination indicates stale state from a restored backup.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }

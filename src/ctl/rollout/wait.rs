@@ -24,18 +24,19 @@ use crate::host::stderr;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The minimum time that hosts get to confirm their files, even if `--timeout` is shorter.
+/// The minimum time that hosts get to respond to the probe of a wait, even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum time to wait for a failed host to confirm its files before its halt is reported. Waiting helps if its hook
-/// file has been corrected, but the host may also be down.
+/// The maximum wait for a failed host to respond to the probe, before the halt is reported.
+///
+/// The response may show that the host's hook file has been corrected. The wait is limited, because the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// The time that a set-aside host gets to start another attempt. It is needed because the rollout listing does not show
-/// whether a retry is coming.
+/// The time that a failed host gets to start another attempt, after the rollout has continued without it. The client has to
+/// wait, because the cluster does not report whether a retry is coming.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// The time that a hook which cannot start applying the keys gets to recover. It may be restarting or reconnecting.
+/// The grace period before a hook that cannot start a change counts as failed. The hook may be restarting or reconnecting.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 /// The rollouts that a command waits for.

@@ -220,7 +220,8 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Appends the remaining keys and locks to the message `done`. Fails if a host that is reporting still announces a service.
+/// Appends the remaining keys and locks to the message `done`. Fails if the host still announces a service, unless the host
+/// has stopped sending reports.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

@@ -21,7 +21,8 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum time to wait for locks and unreported keys to go away. It is short, because their processes may ignore drains.
+/// The maximum wait for the host's locks, and for keys missing from its report, to disappear. It is short, because the
+/// processes that own them may ignore drains.
 const SHORT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks, which are searched recursively.
@@ -70,7 +71,9 @@ impl<'a> WithdrawalWatch<'a> {
     }
 
     /// Waits until the host's service keys have been gone for their stop delay, and all healthy followers have applied the
-    /// removal. After `patience`, stops waiting for the keys and, if `is_forced`, for the followers too.
+    /// removal.
+    ///
+    /// `patience` limits the wait for the keys. If `is_forced` is set, it also limits the wait for the followers.
     pub(super) async fn wait(
         mut self,
         patience: Duration,
@@ -226,7 +229,7 @@ fn to_node(response: &Answer) -> Result<Option<Node>, Exit> {
     }
 }
 
-/// Reads these v2 keys or directories, and returns the values among them that have a TTL.
+/// Reads the v2 keys or directories in `keys`, and returns the leaf nodes that have a TTL.
 async fn read_expiring(client: &Client, keys: BTreeSet<String>) -> Result<Vec<Node>, Exit> {
     let mut nodes = Vec::new();
     for key in keys {
@@ -278,7 +281,7 @@ fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'
         let lock = node.key.rsplit_once('/')?.0;
         let process = format!("pid {pid}");
 
-        // Rule out a process that another daemon reports, because several daemons may share a hostname.
+        // Skip the lock if its pid appears in another daemon's report, because several daemons may share a hostname.
         let with_same_hostname = others.filter(|other| other.hostname == host.hostname);
         let belongs_to_host = is_name(hostname)
             && with_same_hostname

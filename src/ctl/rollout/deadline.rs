@@ -21,8 +21,8 @@ const IDLE_LIMIT: Duration = Duration::from_secs(300);
 /// Without the report, a slow hook looks the same as a dead hook. The limit exceeds the sum of a turn's default timeouts.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The interval at which the deadline is extended while a long turn is still running. A cluster outage shorter than this does
-/// not end the wait.
+/// The interval at which the deadline is extended while a long turn is still running. A cluster outage shorter than this
+/// does not end the wait.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.

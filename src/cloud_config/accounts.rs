@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// A user's entry in `/etc/passwd`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// The user id.
+    /// The numeric user ID, from the entry's third field.
     pub uid: u32,
     /// The id of the primary group.
     pub gid: u32,
@@ -21,7 +21,7 @@ pub struct Accounts {
     passwords: BTreeMap<String, String>,
 }
 
-/// The owner of a file.
+/// A file's user and group, as in the argument of chown(1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     /// The owning user, or `None` to leave the user unchanged.

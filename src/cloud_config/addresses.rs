@@ -84,7 +84,7 @@ impl Addresses {
     ///
     /// # Errors
     ///
-    /// The text is not an IP address, or of the other family. It must not be substituted into a document.
+    /// `text` is not an IP address of the family (IPv4 or IPv6) that `kind` requires, and so must not be substituted.
     pub fn set(&mut self, kind: Kind, text: &str) -> Result<(), InvalidAddress> {
         let text = text.trim();
         if text.is_empty() {

@@ -30,7 +30,7 @@ const REJECTED: u8 = 1;
 /// The exit status if the document was only partly applied. This status does not prevent etcd from starting.
 const INCOMPLETE: u8 = 3;
 
-/// The exit status of a wrong command line.
+/// The exit status for invalid command-line arguments.
 const USAGE: u8 = 2;
 
 const EXAMPLES: &str = "\
@@ -181,7 +181,7 @@ fn source_arguments() -> [Arg; 7] {
     ]
 }
 
-/// The options of a run.
+/// The parsed command line.
 struct Options {
     source: Source,
     is_join: bool,
@@ -399,7 +399,7 @@ fn to_exit_code(applied: Result<(), Error>) -> ExitCode {
     }
 }
 
-/// Returns whether the process has an address variable that is missing or different in `/etc/environment`.
+/// Returns whether this process's environment sets a host address that is missing or different in `/etc/environment`.
 fn has_unstored_addresses(root: &Path) -> bool {
     let text = std::fs::read_to_string(root.join(ENVIRONMENT.trim_start_matches('/')));
     let stored = crate::util::environment_file::parse(&text.unwrap_or_default());

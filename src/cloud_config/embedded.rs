@@ -65,7 +65,7 @@ pub(super) fn lift(
     }
 }
 
-/// Returns the document that user-data embeds.
+/// Extracts the cloud-config that is embedded in the `write_files` section of `user_data`, if there is one.
 pub(super) fn extract(user_data: &[u8]) -> Option<Embedded> {
     let Form::CloudConfig(text) = form::detect(user_data, &mut Report::default())? else {
         return None;

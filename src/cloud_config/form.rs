@@ -126,7 +126,7 @@ fn is_ignition(text: &str) -> bool {
             .is_some_and(|version| version.is_string())
 }
 
-/// Decompresses gzip.
+/// Decompresses gzip data to at most `bytes_max` bytes.
 ///
 /// # Errors
 ///

@@ -1,8 +1,8 @@
 //! The record of the hooks that earlier runs wrote. This module does no I/O.
 //!
 //! A hook that is removed from the document is also removed from the host, but only if an earlier run wrote
-//! it and its file has not been changed since. So each run records what it wrote: a JSON array of name and
-//! content on each line. Hooks persist across boots, and so does the record.
+//! it and its file has not been changed since. Each run therefore lists the hooks that it wrote in a record file,
+//! with one JSON array of name and content per line. Like the hook files, the record file persists across boots.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub(super) const HEADER: &str = "\
 # An edit is kept until this hook changes there.
 ";
 
-/// The file of one hook.
+/// A hook file generated from an item of `coreos.exec-watch`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HookFile {
     /// The name of the hook: letters, digits, `-`, `_` and `.`.

@@ -1,4 +1,4 @@
-//! Chooses the addresses of the host among their sources, and exports them to `/etc/environment`.
+//! Determines the host's IP addresses from the environment, metadata and interfaces, and exports them to `/etc/environment`.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -16,8 +16,8 @@ use crate::host::stderr;
 /// they may come from an earlier boot or from the host on which the image was built.
 const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
-/// Chooses each address from the first source that has it, and logs it with its origin. The interfaces are a source
-/// only with `detect`.
+/// Takes each of the host's addresses from the first source that provides it, and logs that source. The network interfaces
+/// are consulted only if `detect` is set.
 pub(super) fn choose(
     host: &Host<'_>,
     root: &Path,

@@ -8,7 +8,7 @@ use nix::ifaddrs::getifaddrs;
 
 use super::addresses::{Kind, is_shared, kind};
 
-/// Name prefixes of network cards and of bonds and VLANs on them. In a container these have no device in sysfs.
+/// Name prefixes of network cards, bonds and VLANs. Names are matched because sysfs has no device for them in a container.
 const PHYSICAL: [&str; 4] = ["eth", "en", "bond", "vlan"];
 
 /// Name prefixes of the interfaces that lead only to the containers and virtual machines of this host.
@@ -16,7 +16,6 @@ const INTERNAL: [&str; 7] = [
     "docker", "podman", "cni", "flannel", "virbr", "lxcbr", "lxdbr",
 ];
 
-/// An address with its interface.
 pub(super) struct InterfaceAddress {
     pub interface: String,
     pub address: IpAddr,
@@ -24,7 +23,7 @@ pub(super) struct InterfaceAddress {
     pub is_physical: bool,
 }
 
-/// Returns the addresses of the interfaces, the best of each kind first. Empty if the kernel cannot list them.
+/// Returns the IP addresses of all interfaces, in order of preference. The list is empty if the kernel query fails.
 pub fn list_addresses() -> Vec<IpAddr> {
     rank(&list()).iter().map(|entry| entry.address).collect()
 }

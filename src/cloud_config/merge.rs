@@ -1,4 +1,4 @@
-//! Fills in the values that a document omits from the source's metadata and the state of the host.
+//! Completes a document with defaults, which come from the cloud provider's metadata and from the host.
 
 use super::accounts::Accounts;
 use super::document::{Document, Located, Variable};
@@ -23,7 +23,7 @@ pub struct HostState {
     pub hooks: HostHooks,
 }
 
-/// Metadata from the source of the document.
+/// The cloud provider's settings that come with a document, for example on a config drive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The host name, used if the document sets none.
@@ -42,7 +42,7 @@ pub struct Merged {
 }
 
 impl Document {
-    /// Fills in the values that this document omits from `metadata` and `host`.
+    /// Uses `metadata` and `host` to fill in the values that this document does not set.
     #[must_use]
     pub fn merge(mut self, metadata: &Metadata, host: &HostState) -> Merged {
         let located = |value: &String| Located {
@@ -97,8 +97,8 @@ impl Document {
         }
     }
 
-    /// Names a member that the document does not name. The machine id is preferred because it does not change
-    /// with the host name.
+    /// Sets the member's name if the document has none. The machine ID is the preferred default, because it stays the same
+    /// when the host is renamed.
     fn set_default_member_name(&mut self, name: Option<&String>) {
         let etcd = &mut self.etcd;
         let is_named = etcd

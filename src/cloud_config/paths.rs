@@ -9,13 +9,13 @@ pub const HOSTS: &str = "/etc/hosts";
 /// The environment file generated from `coreos.flannel`.
 pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 
-/// The record of the hooks that earlier runs wrote.
+/// The file with the name and content of each hook that earlier runs wrote.
 pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
 /// The record of the hook files and templates written for `write_files`: a JSON object that maps paths to contents.
 pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
 
-/// The directory of the hook files.
+/// The directory from which `etcd-hooks.service` loads hooks.
 pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 
 /// The document that `etcd-cloudinit.service` gets as a credential.

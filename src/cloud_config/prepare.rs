@@ -21,11 +21,11 @@ pub struct Context {
     pub sections: Sections,
     /// The user who receives the document's top-level SSH keys.
     pub ssh_user: String,
-    /// The addresses of the host.
+    /// The values for `$private_ipv4` and the other address variables.
     pub addresses: Addresses,
-    /// The state of the host.
+    /// The host's name, accounts and hooks before any change is made.
     pub host: HostState,
-    /// Metadata from the source of the document.
+    /// The host name and SSH keys that came with the document, for example on a config drive.
     pub metadata: Metadata,
     /// The text of `/etc/environment` if the addresses are to be written there.
     pub environment: Option<String>,
@@ -36,7 +36,7 @@ pub struct Context {
 pub enum Outcome {
     /// There is nothing to apply: the document is empty, or for another tool.
     Nothing,
-    /// The plan to apply.
+    /// The document was accepted. Holds the files to write and the commands to run.
     Plan(Plan),
 }
 

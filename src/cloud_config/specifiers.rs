@@ -1,10 +1,11 @@
-//! Expands `%H` and `%m` in etcd's addresses, which coreos-cloudinit left to systemd. etcd expands them in its name itself.
+//! Expands the systemd specifiers `%H` (host name) and `%m` (machine ID) in etcd's addresses. With coreos-cloudinit, systemd
+//! expanded them. Specifiers in the member name are left for the daemon to expand.
 
 use super::node::{Node, Value};
 use super::report::Report;
 use crate::config::values::has_specifier;
 
-/// The host name and the machine id with which `--validate` checks a document. No host has this machine id.
+/// The placeholder that `--validate` uses as both host name and machine ID. It cannot be a real machine ID.
 pub(super) const EXAMPLE: &str = "example";
 
 /// Replaces the specifiers in the addresses and URLs of `coreos.etcd` and `coreos.etcd2`.
@@ -73,7 +74,7 @@ fn assume_first_member(etcd: &mut Node) {
     }
 }
 
-/// Returns the values of a mapping whose keys match.
+/// Returns the values in the YAML mapping `node` whose keys satisfy `is_wanted`.
 fn select(node: &mut Node, is_wanted: fn(&str) -> bool) -> impl Iterator<Item = &mut Node> {
     let pairs = if let Value::Map(pairs) = &mut node.value {
         pairs.as_mut_slice()

@@ -1,8 +1,8 @@
 //! Substitution of the address variables `$private_ipv4`, `$public_ipv4`, `$private_ipv6` and `$public_ipv6`
 //! in the text of a document.
 //!
-//! A backslash escapes a variable: `\$private_ipv4` stands for `$private_ipv4`. A variable ends with its name,
-//! so `x$private_ipv4y` contains one; `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
+//! A backslash escapes a variable: `\$private_ipv4` stands for `$private_ipv4`. Address variables need no word boundary,
+//! so `x$private_ipv4y` is substituted too. `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
 //!
 //! `$hostname` is replaced only in specific settings, and never as the start of a longer name such as `$hostname_f`,
 //! because scripts in a document use such shell variables.
@@ -75,7 +75,6 @@ pub(super) fn read_nodes(
     node
 }
 
-/// The variable for the name of the host.
 pub(super) const HOSTNAME: &str = "$hostname";
 
 /// The variable for the name of the host as one DNS label.
@@ -91,7 +90,8 @@ pub(super) fn substitute_label(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOST_LABEL, hostname.map(to_label).as_deref())
 }
 
-/// Converts a host name to one lower-case DNS label. If that shortens it, a hash keeps the labels of two hosts apart.
+/// Converts a host name to one lower-case DNS label. If the name has to be shortened, a hash of the full name is appended,
+/// so that different hosts still get different labels.
 fn to_label(hostname: &str) -> String {
     const BYTES_MAX: usize = 63;
     let name = hostname.to_ascii_lowercase();
@@ -133,7 +133,8 @@ fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Returns the first unknown `$NAME` in a substituted value. Known variables are skipped, because they were escaped.
+/// Returns the first unknown `$NAME` that remains in `value` after substitution. A known variable is not returned,
+/// because it remains only if the user escaped it.
 pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     value.match_indices('$').find_map(|(at, _)| {
         let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;

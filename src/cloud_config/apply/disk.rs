@@ -48,7 +48,7 @@ impl FileSpec<'_> {
     ///
     /// # Errors
     ///
-    /// A directory or the file cannot be created, written, synced or renamed. Nothing is left over.
+    /// A directory or the file cannot be created, written, synced or renamed. No temporary file is left behind.
     pub(super) fn write(&self, target: &Path) -> io::Result<Written> {
         create_parent_of(target)?;
         let (owned, in_place) = match self.replace(target) {
@@ -65,7 +65,7 @@ impl FileSpec<'_> {
     ///
     /// # Errors
     ///
-    /// The file cannot be created, written, synced or renamed. Nothing is left over.
+    /// The file cannot be created, written, synced or renamed. No temporary file is left behind.
     fn replace(&self, target: &Path) -> io::Result<bool> {
         let temporary = atomic_file::reserve(target.with_file_name(TEMPORARY))?;
         let owned = atomic_file::create(&temporary, self.content, self.attributes())?;
@@ -78,7 +78,7 @@ impl FileSpec<'_> {
     }
 }
 
-/// Returns the attributes of a file or directory, whose owner is set if that is permitted.
+/// Builds the attributes for a new file or directory. The owner is applied only if this process is permitted to chown.
 pub(super) fn to_attributes(mode: u32, owner: Option<Ids>) -> Attributes {
     let (user, group) = owner.unwrap_or_default();
     let owner = Owner { user, group };
@@ -147,8 +147,7 @@ pub(super) fn create_parent_of(target: &Path) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// A directory is in its place, a component above it is not a directory, or the nearest existing directory is
-/// not writable.
+/// The path is a directory, one of its ancestors is not a directory, or its nearest existing ancestor is not writable.
 pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
     let target = root::resolve_parent(root, path)?;
     if fs::symlink_metadata(&target).is_ok_and(|found| found.is_dir()) {

@@ -84,10 +84,10 @@ pub enum Error {
     /// The named unit does not exist on this host, so its commands were skipped.
     #[error("this host has no unit {0}")]
     NoUnit(String),
-    /// The output cannot be printed.
+    /// Writing a progress message or dry-run output failed.
     #[error("cannot print: {0}")]
     Print(io::Error),
-    /// The record of queued commands cannot be written.
+    /// The file that lists the unit commands queued since boot cannot be written.
     #[error("cannot record the queued commands: {0}")]
     SaveQueued(io::Error),
     /// Some SSH keys, file owners or unit commands could not be applied. The rest of the plan succeeded.

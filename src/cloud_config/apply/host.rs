@@ -15,7 +15,7 @@ use crate::cloud_config::paths;
 use crate::cloud_config::plan::{Changes, Command, Plan, Step, remaining_commands};
 use crate::host::stderr;
 
-/// The mode of a run: changes are made or printed.
+/// Whether changes are applied or only printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// The running host is changed.
@@ -35,7 +35,7 @@ pub struct Host<'o> {
     out: &'o mut dyn Write,
     /// Errors that do not stop the run.
     pub(super) errors: Vec<Error>,
-    /// Whether the host was changed.
+    /// Whether this run has made any change so far.
     pub(super) has_changed: bool,
     /// The lock that excludes other runs, held until this value is dropped.
     lock: Option<lock::RunLock>,
@@ -65,8 +65,8 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Waits until no other run is in progress, and excludes others until this host is dropped. The state of
-    /// the host must be read afterwards. A dry run does not wait.
+    /// Takes an exclusive lock against other runs, waiting if necessary, and holds it until `self` is dropped.
+    /// Call this before reading the host's state. A dry run does not wait for the lock.
     ///
     /// # Errors
     ///
@@ -116,7 +116,7 @@ impl<'o> Host<'o> {
         let files = target.and_then(|target| disk::read_siblings(&target, paths::HOOK_EXTENSION));
         HostHooks {
             recorded: hook_record::parse(&record),
-            // Treat a missing or unreadable directory as empty, so that no file counts as unchanged.
+            // Treat a missing or unreadable directory as empty, so that no hook file is removed unchecked.
             files: files.unwrap_or_default(),
         }
     }
@@ -174,7 +174,7 @@ impl<'o> Host<'o> {
     /// # Errors
     ///
     /// - [`Error::Path`]: a file cannot be written; found before anything is changed.
-    /// - [`Error::Incomplete`]: keys of a user, the owner of a file, or commands for units failed; all else was done.
+    /// - [`Error::Incomplete`]: some SSH keys, file owners or unit commands failed. The rest of the plan was applied.
     /// - Any other [`Error`]: a step failed, and the following ones were not carried out.
     pub fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
         for step in &plan.steps {
@@ -241,8 +241,8 @@ impl<'o> Host<'o> {
         self.mode == Mode::Host && systemd::is_missing(unit)
     }
 
-    /// Queries which units are active, enabled and queued. This is done after the files are written: a unit
-    /// that started in the meantime may have read the old ones.
+    /// Queries which units are active, enabled and queued. Call this after the files are written, because a unit that
+    /// started during the writes may have read its old files and need a restart.
     fn query_units(&self, plan: &Plan, changes: &mut Changes) {
         if !self.is_running {
             return;

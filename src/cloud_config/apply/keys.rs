@@ -19,7 +19,6 @@ use crate::host::atomic_file::{self, PRIVATE, UNTRUSTED};
 /// Maximum size of `authorized_keys`, in bytes.
 const KEYS_BYTES_MAX: u64 = 16 << 20;
 
-/// The directory of the keys, below a home directory.
 const DIRECTORY: &str = ".ssh";
 
 /// The file in `.ssh` that lists a user's public keys.
@@ -37,7 +36,7 @@ impl SshDirectory {
     ///
     /// # Errors
     ///
-    /// It cannot be opened, or is a symbolic link or not a directory.
+    /// `.ssh` cannot be opened, is a symbolic link, or is not a directory.
     pub(super) fn open(root: &Path, home: &str) -> io::Result<Option<Self>> {
         match open_home(root, home) {
             Ok(above) => Self::below(&above, home),
@@ -46,7 +45,7 @@ impl SshDirectory {
         }
     }
 
-    /// Creates the `.ssh` directory of a home directory. Returns whether its owner could be set, too.
+    /// Creates `.ssh` in `home`. Returns the open directory, and whether its owner could be set.
     ///
     /// # Errors
     ///
@@ -87,7 +86,7 @@ impl SshDirectory {
     ///
     /// # Errors
     ///
-    /// It cannot be read, is a symbolic link or not a regular file, has another hard link, or is too large.
+    /// The file is unreadable, too large, or not a regular file. Symlinks and files with several hard links are refused.
     pub(super) fn read(&self) -> io::Result<Vec<u8>> {
         let path = format!("{}/{KEYS}", self.path);
         let file = match openat(&self.file, KEYS, READ_FLAGS, Mode::empty()) {
@@ -152,7 +151,7 @@ impl SshDirectory {
     }
 }
 
-/// The flags for opening entries: without following links, and without waiting for the writer of a pipe.
+/// The open(2) flags for untrusted paths: do not follow symbolic links, and do not block on a FIFO.
 const READ_FLAGS: OFlag = OFlag::O_RDONLY.union(UNTRUSTED).union(OFlag::O_CLOEXEC);
 
 /// Opens a home directory. Links are followed, because the administrator controls this part of the path.

@@ -1,5 +1,5 @@
-//! The lock that excludes other runs: two at once would plan from the same state and overwrite each other's
-//! changes.
+//! An exclusive lock that serializes runs of `etcd-cloudinit`. Concurrent runs would plan from the same state and overwrite
+//! each other's changes.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind};
@@ -10,13 +10,13 @@ use nix::fcntl::OFlag;
 
 use crate::host::stderr;
 
-/// The directory of the lock of the running host. Only root may open the lock, so that no user can block runs.
+/// The lock file's directory without `--root`. Only root may open the file, so that other users cannot hold the lock.
 const DIRECTORY: &str = "run/etcd-cloudinit";
 
 /// The lock file used with `--root`. It exists only during a run, so that it does not end up in an image.
 const TEMPORARY_FILE: &str = ".etcd-cloudinit.lock";
 
-/// The lock of one run, which is released when it is dropped.
+/// An exclusive file lock, released on drop.
 pub(super) struct RunLock {
     _file: File,
     /// The lock file to remove on drop, if it is temporary.
@@ -46,7 +46,7 @@ pub(super) fn take(root: &Path, is_host: bool) -> io::Result<RunLock> {
         open(&directory.join("lock"))?
     } else {
         match take_temporary(root.join(TEMPORARY_FILE)) {
-            // Lock the root directory itself if only its subdirectories can be written.
+            // Lock the root directory itself if no lock file can be created in it. Its subdirectories may still be writable.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -69,7 +69,8 @@ fn take_temporary(path: PathBuf) -> io::Result<RunLock> {
     loop {
         let file = wait_for_lock(open(&path)?)?;
 
-        // Start again if the previous run has removed this file, because a third run could lock a new one.
+        // Retry if the previous holder has unlinked the file. A lock on an unlinked file would not exclude a process that
+        // creates a new file at the same path.
         let inode = file.metadata()?.ino();
         if fs::symlink_metadata(&path).is_ok_and(|current| current.ino() == inode) {
             return Ok(RunLock {

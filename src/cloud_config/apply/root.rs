@@ -26,7 +26,7 @@ pub(super) fn resolve(root: &Path, path: &str) -> io::Result<PathBuf> {
     resolve_links(root, path, Last::Followed)
 }
 
-/// The treatment of a symbolic link in the last component.
+/// Whether to follow a symbolic link in the last component of a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Last {
     Kept,

@@ -7,8 +7,8 @@ use super::error::Error;
 use crate::cloud_config::plan::Command;
 use crate::host::stderr;
 
-/// Runs a command with its standard input. The password hash of a new user is set by a second command, which reads it
-/// from its input: every user can see the arguments of a process.
+/// Runs a command and feeds it its standard input. A password hash is removed from the arguments of `useradd` and piped to
+/// `chpasswd` instead, because process arguments are visible to every user.
 ///
 /// # Errors
 ///

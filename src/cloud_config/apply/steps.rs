@@ -1,4 +1,4 @@
-//! The steps of a plan, one function for each kind.
+//! Executes the steps of a plan, with one function for each kind of step.
 
 use std::io;
 
@@ -45,11 +45,11 @@ impl Host<'_> {
         })
     }
 
-    /// Applies one step and records its changes.
+    /// Applies one step, and adds the units that it affects to `changes`.
     ///
     /// # Errors
     ///
-    /// The error of the step that failed.
+    /// The step's command or file operation failed.
     pub(super) fn apply_step(&mut self, step: &Step, changes: &mut Changes) -> Result<(), Error> {
         match step {
             Step::Hostname(name) => {
@@ -187,8 +187,8 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// Adds the missing keys of a user. If that fails, the run goes on: one user's home directory must not keep
-    /// others from logging in.
+    /// Adds a user's missing SSH keys. A failure does not stop the run, so that one broken home directory cannot lock out
+    /// the other users.
     fn add_keys(&mut self, holder: &KeyHolder) -> Result<(), Error> {
         match self.write_keys(holder) {
             Ok(true) => Ok(()),

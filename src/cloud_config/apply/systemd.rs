@@ -18,7 +18,8 @@ pub(super) fn is_enabled(unit: &str) -> bool {
 
 /// Returns whether a unit is running or starting; false if systemd cannot be queried.
 ///
-/// A starting unit counts because it may have read the old files. A stopping unit will read them again anyway.
+/// A starting unit counts as active, because it may already have read its old configuration. A stopping unit does not
+/// count, because it will read the new configuration at its next start.
 pub(super) fn is_active(unit: &str) -> bool {
     let output = query("is-active", unit);
     output.is_ok_and(|output| has_read_files(String::from_utf8_lossy(&output.stdout).trim()))

@@ -7,7 +7,7 @@ use super::hooks::HookChanges;
 use super::units::Unit;
 use super::users::{KeyHolder, User};
 
-/// The values of a document, all of which can be applied.
+/// The validated settings of a document, from which a plan is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
     /// The host name to set; `None` to keep it.

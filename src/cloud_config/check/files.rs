@@ -232,8 +232,8 @@ fn owner(
     Some(parsed)
 }
 
-/// Parses an owner like chown(1): a dot stands for the colon unless a user has that name, and if no group
-/// follows the colon it is the user's primary group.
+/// Parses an owner like chown(1). `user.group` means `user:group`, unless the whole text is a user name.
+/// `user:` selects the user's primary group.
 fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<Owner> {
     let is_user = |name: &str| accounts.user(name).is_some() || new_user(name, document).is_some();
     let has_dot = accounts.are_known() && !text.contains(':') && !is_user(text);

@@ -14,13 +14,13 @@ use crate::cloud_config::report::{Position, Report, quoted};
 /// The changes to the hooks of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookChanges {
-    /// The hooks of the document.
+    /// The hook files to write, one for each hook in the document.
     pub write: Vec<HookFile>,
     /// The hooks that an earlier run wrote and that are no longer in the document, with their contents.
     pub remove: Vec<HookFile>,
     /// Whether the host has hook files other than those in `remove`.
     pub has_others: bool,
-    /// Whether there is a record of an earlier run.
+    /// Whether an earlier run has recorded the hooks that it wrote.
     pub has_record: bool,
 }
 

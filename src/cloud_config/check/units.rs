@@ -16,11 +16,11 @@ pub struct Unit {
     pub content: Option<String>,
     /// The drop-in files to write for the unit.
     pub drop_ins: Vec<DropIn>,
-    /// Whether to mask the unit.
+    /// Whether to link the unit file to `/dev/null`, so that the unit cannot start.
     pub mask: bool,
-    /// Whether to enable the unit.
+    /// Whether to run `systemctl enable` for the unit.
     pub enable: bool,
-    /// Whether unit file, mask and enablement last until the next boot only.
+    /// Whether to write, mask and enable the unit below `/run`, so that the changes last only until the next boot.
     pub runtime: bool,
     /// The systemctl command to run for the unit.
     pub verb: Option<Verb>,
@@ -50,7 +50,7 @@ impl Unit {
     }
 }
 
-/// A drop-in of a unit.
+/// A validated systemd drop-in file, which overrides settings of a unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DropIn {
     /// The file name within the unit's `.d` directory.
@@ -59,12 +59,12 @@ pub struct DropIn {
     pub content: String,
 }
 
-/// A command for a unit.
+/// A systemctl command that an item of `coreos.units` can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verb {
-    /// Start the unit.
+    /// Start the unit. A running unit whose files have changed is restarted instead.
     Start,
-    /// Stop the unit.
+    /// Stop the unit without disabling it.
     Stop,
     /// Restart the unit; start it if it is not running.
     Restart,

@@ -23,7 +23,7 @@ pub struct User {
 pub struct KeyHolder {
     /// The login name.
     pub user: String,
-    /// The home directory.
+    /// The home directory, below which `.ssh/authorized_keys` is written.
     pub home: String,
     /// The SSH keys, one line each.
     pub keys: Vec<String>,

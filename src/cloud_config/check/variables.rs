@@ -1,4 +1,4 @@
-//! The sections that set environment variables of a service.
+//! Validates the sections that set a service's environment variables, such as `coreos.etcd`.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -16,7 +16,7 @@ pub(crate) struct Announcement {
     pub(crate) position: Position,
     /// The service to announce.
     pub(crate) unit: Option<Located<String>>,
-    /// The variables of `etcdctl announce`.
+    /// The item's settings, as environment variables for `etcdctl announce`.
     pub(crate) variables: Variables,
 }
 

@@ -70,7 +70,7 @@ pub(super) fn read_roles(entry: &Entry<'_>, credentials: &mut Credentials, repor
     credentials.insert(ROLES, Located { value, position });
 }
 
-/// Checks the credentials against each other and against the options.
+/// Checks that the secret, the join token and the roles are consistent with each other and with etcd's options.
 pub(super) fn check(document: &Document, report: &mut Report) {
     let values = &document.etcd.values;
     let credentials = &document.credentials;

@@ -243,7 +243,8 @@ fn to_address(url: &str) -> String {
     String::from(address)
 }
 
-/// Converts a listen URL to `HOST:PORT`. Without a certificate, `https://` is kept so that etcd demands a certificate.
+/// Converts a listen URL to `HOST:PORT`. If no certificate is configured, an `https://` prefix is kept, so that etcd
+/// reports the missing certificate instead of serving plain HTTP.
 fn to_listen_address(url: &str, has_certificate: bool) -> String {
     let address = to_address(url);
     match address.strip_prefix("https://") {
@@ -252,8 +253,8 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
     }
 }
 
-/// Validates `initial-cluster-state`. The value `existing`, which forbids creating a cluster, is passed on only with
-/// discovery, because a translated peer list already implies it.
+/// Validates `initial-cluster-state`. The value `existing` forbids creating a new cluster. It is passed to the daemon only
+/// if discovery is used, because the `ETCD_PEERS` list derived from `initial-cluster` already has that effect.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {

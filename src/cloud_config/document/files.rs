@@ -8,7 +8,7 @@ use crate::cloud_config::report::{Position, Report};
 pub struct FileEntry {
     /// The position of the item's first line in the document.
     pub position: Position,
-    /// The path of the file.
+    /// The destination path, not yet validated or normalized.
     pub path: Option<Located<String>>,
     /// The content, still encoded; `None` for an empty file.
     pub content: Option<Located<Vec<u8>>>,

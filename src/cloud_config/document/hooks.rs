@@ -29,7 +29,7 @@ pub enum Setting {
     Bool(bool),
     /// A single string, such as a key or a shell command.
     Text(String),
-    /// A number, as it is written.
+    /// A number, kept as its original text.
     Number(Located<String>),
     /// A list of strings, such as the arguments of a command.
     List(Vec<String>),

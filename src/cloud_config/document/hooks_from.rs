@@ -1,4 +1,4 @@
-//! `coreos.hooks-from`: the prefixes whose keys this host runs as hooks.
+//! Parses `coreos.hooks-from`, which lists the key prefixes from which this host loads hook definitions.
 
 use serde_json::json;
 
@@ -9,7 +9,7 @@ use crate::cloud_config::report::{Position, Report};
 /// The `coreos.hooks-from` setting, which lets a host run hooks that are stored in keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::cloud_config) enum HooksFrom {
-    /// The section is not selected in this run.
+    /// `--sections` excludes `coreos.hooks-from`.
     #[default]
     Skipped,
     /// The document has no `coreos.hooks-from` section.
@@ -20,8 +20,8 @@ pub(in crate::cloud_config) enum HooksFrom {
     OptIn(String),
 }
 
-/// Reads a list of prefixes, or a mapping with `api` and `prefixes`. Every mistake is an error, because the section decides
-/// who becomes root on the host.
+/// Parses a list of prefixes, or a mapping with `api` and `prefixes`. Every mistake is an error rather than a warning,
+/// because anyone who can write below these prefixes can run commands as root on the host.
 pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
     let Some((api, prefixes)) = read_settings(entry.value) else {
         report.error(

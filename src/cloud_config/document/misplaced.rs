@@ -1,4 +1,4 @@
-//! Finds security settings in places where they have no effect. Each is an error, since the host would start without it.
+//! Finds security settings in places where they have no effect. They are errors, because the host would start unprotected.
 
 use super::Document;
 use crate::cloud_config::node::{Entry, Node, Value};
@@ -106,9 +106,10 @@ impl Search<'_> {
 
     fn search_section(&mut self, section: &Entry<'_>) {
         match section.name.as_str() {
-            // Skip `etcd-roles`, because its keys are arbitrary role names and its parser ignores nothing.
+            // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
-            // Check `etcd2`, because it is ignored if `coreos.etcd` exists. `refuse_ignored_tls` checks its certificates.
+            // Search `etcd2` too, because the whole section is ignored if `coreos.etcd` exists.
+            // Its certificate options are checked separately, in `refuse_ignored_tls`.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {

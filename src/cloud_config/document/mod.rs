@@ -66,7 +66,7 @@ pub struct Document {
     pub units: Vec<Unit>,
     /// The hooks from `coreos.exec-watch`; `None` if `--sections` excludes that section.
     pub hooks: Option<Vec<Hook>>,
-    /// The opt-in to hooks stored in keys, from `coreos.hooks-from`.
+    /// The `coreos.hooks-from` section, which lets the host run hooks that are stored in the cluster.
     pub(super) hooks_from: HooksFrom,
     /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
     pub(super) announcements: Option<Vec<Announcement>>,
@@ -135,7 +135,7 @@ impl Sections {
     ///
     /// # Errors
     ///
-    /// [`UnknownSection`]: a name is not that of a section.
+    /// [`UnknownSection`]: one of the names matches no section.
     pub fn from_names<'a>(
         names: impl IntoIterator<Item = &'a str>,
     ) -> Result<Self, UnknownSection> {

@@ -147,7 +147,8 @@ fn check_item(item: &Node, report: &mut Report) {
     }
 }
 
-/// Reports each `path` key below `node` that names an etcd configuration or credential file missing from `written`.
+/// Reports etcd configuration and credential files that the document describes but would not write, for example because of
+/// wrong indentation. Searches below `node` for `path` keys whose file is not in `written`.
 fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &mut Report) {
     let entries = node.nested_entries();
     // Check only mappings that look like a file item, because other tools' sections may mention the same paths.
@@ -197,7 +198,8 @@ fn find_meant(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // Do not assume a typo if the document contains `:PATH`, because a drop-in may load the credential from that path.
+    // Do not assume a typo if the document also has the path after a colon, as in `LoadCredential=NAME:PATH`.
+    // A drop-in may load the credential from that path on purpose.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

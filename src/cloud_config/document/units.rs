@@ -12,13 +12,13 @@ pub struct Unit {
     pub name: Option<Located<String>>,
     /// The content of the unit file; `None` to keep an existing file.
     pub content: Option<String>,
-    /// Drop-ins of the unit.
+    /// The files to write to the unit's `.d` directory.
     pub drop_ins: Vec<DropIn>,
-    /// Whether the unit is masked.
+    /// Whether to link the unit file to `/dev/null`, so that the unit cannot start.
     pub mask: bool,
-    /// Whether the unit is enabled.
+    /// Whether to run `systemctl enable` for the unit.
     pub enable: bool,
-    /// Whether unit file, mask and enablement last until the next boot only.
+    /// Whether to write, mask and enable the unit below `/run`, so that the changes last only until the next boot.
     pub runtime: bool,
     /// The command to run for the unit, such as `start`.
     pub command: Option<Located<String>>,

@@ -16,7 +16,7 @@ pub struct User {
     pub ssh_authorized_keys: Vec<Located<String>>,
     /// The full name.
     pub gecos: Option<String>,
-    /// The home directory.
+    /// The home directory, or `None` for the default of useradd(8).
     pub home: Option<Located<String>>,
     /// Whether to skip creating the home directory.
     pub no_create_home: bool,
@@ -30,7 +30,7 @@ pub struct User {
     pub system: bool,
     /// Whether to leave the user out of the lastlog and faillog databases.
     pub no_log_init: bool,
-    /// The login shell.
+    /// The login shell, or `None` for the default of useradd(8).
     pub shell: Option<String>,
 }
 

@@ -20,7 +20,7 @@ pub struct Variable {
     pub position: Position,
 }
 
-/// The variables of one service.
+/// The environment variables that one section, such as `coreos.etcd`, sets for its service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
     /// The variables by environment variable name.
@@ -208,7 +208,7 @@ pub(super) fn refuse_unknown(
     report.error(entry.position, message);
 }
 
-/// Reports the TLS options of an ignored `coreos.etcd2` that `coreos.etcd` lacks.
+/// Reports TLS options set only in `coreos.etcd2`. They would be lost, because `coreos.etcd` overrides that section.
 pub(super) fn refuse_ignored_tls(ignored: &Variables, used: &Variables, report: &mut Report) {
     for (name, variable) in &ignored.values {
         let needed = name

@@ -1,7 +1,7 @@
-//! The check that a join leaves none of the host's own data behind.
+//! Checks that `--join` would not abandon data that this host already stores.
 //!
-//! The daemon never discards keys by itself. But it would find the conflict only after the restart, and then stay down or stay
-//! in its old cluster, long after the command has reported success.
+//! The daemon never discards keys by itself, but it would detect the conflict only after its restart. It would then fail to
+//! start or remain in its old cluster, although `--join` had already reported success.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -53,7 +53,7 @@ pub(in crate::cloud_config) enum Conflict {
     Renamed { stored: String, wanted: String },
 }
 
-/// Checks that a restart with the `next` options keeps the data that the service has with its `current` options.
+/// Checks that etcd would keep its stored data if it were restarted with the `next` options instead of the `current` ones.
 pub(super) fn check(
     root: &Path,
     current: &EtcdOptions,
@@ -103,7 +103,7 @@ fn read_member(root: &Path, directory: &str) -> Result<Option<StoredMember>, Con
     find_stored_member(&location.own).map_err(|failure| unreadable(failure.to_string()))
 }
 
-/// Describes the part of the `next` options with which the member cannot go on.
+/// Describes the change from `current` to `next` that would abandon the member's data, or returns `None` if there is none.
 fn find_destructive_change(
     member: &StoredMember,
     current: &EtcdOptions,
@@ -144,7 +144,8 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // A cluster of one can only grow: its member must be the one that founds the listed cluster.
+    // Accept a single member only if it is the founder of the listed cluster, which is the host with the lowest address.
+    // The other hosts then join it, and its data is kept.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
@@ -154,7 +155,8 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
         return !is_founder;
     }
 
-    // Unchanged options need no match, because a token or a DNS name does not appear in the member list.
+    // Accept unchanged options without comparing addresses. They may identify the cluster by a discovery token or DNS name,
+    // and neither appears in the stored member list.
     let is_unchanged = CLUSTER_OPTIONS
         .iter()
         .all(|name| get(current, name) == get(next, name));

@@ -19,7 +19,7 @@ use crate::host::systemd::{PACKAGED_UNIT, ServiceOptions};
 /// The units that must start at each boot.
 const BOOT_UNITS: [&str; 2] = ["etcd-cloudinit.service", PACKAGED_UNIT];
 
-/// The reason why a host cannot join with a document.
+/// The reason why `--join` refuses to apply a document on this host.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
     #[error("the document has no options in coreos.etcd, so it names no cluster to join")]
@@ -44,7 +44,8 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
         return Err(Refusal::NoOptions);
     }
 
-    // A boot applies invalid options and lets etcd explain them. Here an operator is waiting, so refuse them at once.
+    // Refuse invalid options now, because the operator is there to see the error. At boot they are applied anyway,
+    // so that etcd reports them.
     let findings = report.findings();
     if findings
         .iter()

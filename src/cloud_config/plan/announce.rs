@@ -19,7 +19,8 @@ pub(crate) struct Announcements<'a> {
 impl Plan {
     /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the items of `coreos.units`.
     ///
-    /// The record lists each announcer before its files are written and until they are removed.
+    /// A service is added to the `ANNOUNCE_RECORD` file before its announcer's files are written, and dropped from it only
+    /// after they are removed. An interrupted run therefore leaves no untracked files.
     pub(super) fn add_announcements(&mut self, announcements: &Announcements<'_>, units: &[Unit]) {
         let Announcements { wanted, earlier } = announcements;
         let is_wanted = |name: &String| wanted.iter().any(|item| item.name == *name);

@@ -103,7 +103,7 @@ impl Plan {
         );
     }
 
-    /// Writes the document that `etcd-cloudinit.service` applies at each boot, in place of an item of `write_files`.
+    /// Writes the document that `etcd-cloudinit.service` applies at each boot. Drops any other planned write to that path.
     pub(in crate::cloud_config) fn write_document(&mut self, text: &str) {
         self.steps
             .retain(|step| !matches!(step, Step::Write(file) if file.path == DOCUMENT));
@@ -122,7 +122,8 @@ impl Plan {
     }
 }
 
-/// Returns a position in `coreos.etcd` for diagnostics if the credential `name` should be removed, or `None` to keep it.
+/// Decides whether to remove the credential `name`. Returns `None` to keep it. Otherwise returns the position in
+/// `coreos.etcd` at which to report the removal.
 ///
 /// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator may take the secret
 /// out of the user-data after the first boot.

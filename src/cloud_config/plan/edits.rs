@@ -59,7 +59,8 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // Keep the local edit. Assume one if a `write_files` item has no record, because releases before 0.3.0 kept none.
+                // Keep the local edit, because the document's version has not changed. Also keep a `write_files` file whose
+                // earlier content is unknown: releases before 0.3.0 did not record what they wrote.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {
@@ -88,7 +89,7 @@ impl Plan {
     }
 }
 
-/// Returns whether a hook of the document or of the host has this path as the `source` of a template.
+/// Returns whether any hook, in the document or already on the host, uses `path` as a template's `source` file.
 fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
     let generated = checked.hooks.iter().flat_map(|hooks| &hooks.write);
     let listed = checked

@@ -1,4 +1,4 @@
-//! The files of hooks, and the service that runs them.
+//! Plans the changes to hook files and to `etcd-hooks.service`.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,15 @@ use crate::cloud_config::report::Report;
 /// The service that runs all hooks.
 const HOOKS_SERVICE: &str = "etcd-hooks.service";
 
-/// The first line of an opt-in file that comes from a document. A file without it was written by an operator.
+/// The first line of the opt-in file generated from `coreos.hooks-from`. A file without this line belongs to the operator.
 const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change coreos.hooks-from in the cloud-config instead.\n";
 
 impl Plan {
-    /// Writes the hooks of the document and removes those that it no longer has.
+    /// Writes the document's hooks, and removes the hooks that were deleted from the document.
     ///
-    /// The record lists each file before it is written and until it is removed, so that an interrupted run does not lose
-    /// track of it. The old content stays recorded until the file is replaced, so that the old file does not look edited.
+    /// The `HOOK_RECORD` file must stay correct if the run is interrupted. A hook is therefore added to it before the hook's
+    /// file is written, and dropped only after the file is removed. A changed hook keeps its old recorded content until
+    /// its file is replaced, so that the next run does not mistake the old file for a local edit.
     pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
         let notify = || Notify::Service(String::from(HOOKS_SERVICE));
         let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
@@ -59,7 +60,7 @@ impl Plan {
 
     /// Writes the opt-in file for `coreos.hooks-from`, or removes an opt-in file that an earlier document generated.
     ///
-    /// The service is not restarted for a change, because it reads the file again by itself.
+    /// `etcd-hooks.service` is not restarted, because it reloads the opt-in file automatically.
     pub(in crate::cloud_config) fn add_hooks_from(
         &mut self,
         document: &Document,

@@ -66,7 +66,7 @@ pub(super) fn plan_with(
 }
 
 /// Removes all but the last write of each path: otherwise each run would change the file and change it back.
-/// The record of hooks is intentionally written twice.
+/// `HOOK_RECORD` is exempt: it is written before and after the hook files, so that an interrupted run leaves none untracked.
 fn keep_last_writes(plan: &mut Plan) {
     let mut later: BTreeSet<String> = BTreeSet::new();
     let mut kept = Vec::new();

@@ -1,11 +1,11 @@
-//! The commands for systemd and its units after all files are written.
+//! Chooses the systemctl commands to run after all files are written.
 
 use std::collections::BTreeSet;
 
 use super::step::{Command, Notify, Plan, Service};
 use crate::cloud_config::check::Verb;
 
-/// The changes made by the steps, and the state of the units.
+/// The inputs for choosing systemctl commands: which files this run has changed, and the current state of the units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     /// Units whose files changed.
@@ -16,14 +16,14 @@ pub struct Changes {
     pub network: bool,
     /// Units that are running or starting.
     pub active: BTreeSet<String>,
-    /// Units that are enabled.
+    /// Units that systemd reports as enabled. They are enabled again only if their files changed.
     pub enabled: BTreeSet<String>,
     /// The `(verb, unit)` commands that earlier runs queued since boot.
     pub queued: BTreeSet<(String, String)>,
 }
 
 impl Changes {
-    /// Records the change of a file.
+    /// Records which unit or daemon must be reloaded or restarted because a file has changed.
     pub fn record(&mut self, notify: &Notify) {
         match notify {
             Notify::Nothing => {}
@@ -42,7 +42,7 @@ impl Changes {
     }
 }
 
-/// The commands to run after the steps.
+/// The systemctl commands to run once the plan's files are written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remaining {
     /// The commands, in order.

@@ -1,4 +1,4 @@
-//! The parts of a plan: the steps to carry out, the units to enable and to queue.
+//! The types that make up a plan: its steps, and the units to enable, start or stop.
 
 use crate::cloud_config::accounts::Owner;
 use crate::cloud_config::check::{KeyHolder, MODE, Verb};
@@ -34,13 +34,13 @@ impl Command {
 pub struct File {
     /// The absolute path of the file.
     pub path: String,
-    /// The bytes to write.
+    /// The complete new content, already decoded.
     pub content: Vec<u8>,
     /// The Unix permission bits.
     pub mode: u32,
     /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
-    /// The unit or daemon affected by a change.
+    /// The unit or daemon to reload or restart if the file changes.
     pub notify: Notify,
 }
 
@@ -49,20 +49,20 @@ pub struct File {
 pub enum Notify {
     /// No unit or daemon is affected.
     Nothing,
-    /// The unit that the file configures; systemd has to reload its unit files.
+    /// The file is a unit file or drop-in of the named unit, so systemd needs a `daemon-reload`.
     UnitFile(String),
-    /// The unit that reads the file when it starts.
+    /// The named service reads the file at startup. No `daemon-reload` is needed.
     Service(String),
     /// The file configures systemd-networkd; systemd has to reload its unit files.
     Networkd,
 }
 
-/// One step, carried out before any command for a unit.
+/// A single change to the host. All steps run before any unit is enabled, started or stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Set the host name, unless the host already has this name.
     Hostname(String),
-    /// Run a command.
+    /// Run a command such as useradd(8), and wait for it to finish.
     Run(Command),
     /// Add SSH keys to a user's `authorized_keys`.
     Keys(KeyHolder),
@@ -72,27 +72,27 @@ pub enum Step {
     Remove {
         /// The absolute path of the file to remove.
         path: String,
-        /// The unit or daemon affected.
+        /// The unit or daemon to reload or restart if the file existed.
         notify: Notify,
     },
     /// Mask a unit: link its unit file to `/dev/null`.
     Mask {
-        /// The path of the unit file.
+        /// The path at which to create the link.
         path: String,
-        /// The name of the unit to mask.
+        /// The full unit name, such as `etcd.service`.
         unit: String,
     },
     /// Unmask a unit: remove its unit file if it is a link to `/dev/null` or empty.
     Unmask {
         /// The path of the unit file.
         path: String,
-        /// The name of the unit to unmask.
+        /// The full unit name, such as `etcd.service`.
         unit: String,
     },
 }
 
 impl Step {
-    /// Returns the unit or daemon that a change by this step affects.
+    /// Returns the unit or daemon that is affected if this step changes a file.
     pub fn notify(&self) -> Option<Notify> {
         match self {
             Self::Write(File { notify, .. }) | Self::Remove { notify, .. } => Some(notify.clone()),
@@ -107,7 +107,7 @@ impl Step {
 /// A unit to start, stop or restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The name of the unit.
+    /// The unit name to pass to systemctl.
     pub unit: String,
     /// The command in the document; `None` to restart the unit if it is running and its files changed.
     pub verb: Option<Verb>,
@@ -116,7 +116,7 @@ pub struct Service {
 /// A unit to enable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enable {
-    /// The name of the unit.
+    /// The unit name to pass to `systemctl enable`.
     pub unit: String,
     /// Whether the unit is enabled only until the next boot.
     pub runtime: bool,
@@ -128,7 +128,7 @@ pub struct Enable {
 pub struct Plan {
     /// The changes to files, users and the host name, in execution order.
     pub steps: Vec<Step>,
-    /// The units to enable.
+    /// The units to enable after the steps have run.
     pub enables: Vec<Enable>,
     /// The units to start, stop or restart, in the order of the document.
     pub services: Vec<Service>,

@@ -1,4 +1,4 @@
-//! The units of a plan, and the drop-ins with the variables of services.
+//! Plans the unit files from `coreos.units`, and the drop-ins that set services' environment variables.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -56,7 +56,7 @@ impl Plan {
         }
     }
 
-    /// Writes the drop-ins with the variables of services.
+    /// Adds a drop-in for each service that sets the service's environment variables.
     pub(super) fn add_environments(
         &mut self,
         environments: &BTreeMap<&'static str, BTreeMap<String, String>>,

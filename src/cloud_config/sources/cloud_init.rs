@@ -20,7 +20,7 @@ const DIRECTORY: &str = "var/lib/cloud/instance";
 ///
 /// # Errors
 ///
-/// - [`SourceError::Read`]: a file exists and cannot be read, or cloud-init has lost the embedded document.
+/// - [`SourceError::Read`]: a file cannot be read, or cloud-init dropped the embedded document when it merged the user-data.
 /// - [`SourceError::NoUserData`]: cloud-init has stored no user-data.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = root.join(DIRECTORY);
@@ -63,8 +63,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     })
 }
 
-/// Returns whether user-data that cloud-init did not take for a cloud-config is meant as one, such as a `coreos`
-/// section below a mistyped first line. If it were ignored, each host would found a cluster of its own.
+/// Returns whether user-data looks like a cloud-config although cloud-init did not recognize it. An example is a `coreos`
+/// section below a mistyped `#cloud-config` line. If such user-data were ignored, each host would start its own cluster.
 fn is_meant_as_document(given: &[u8]) -> bool {
     let mut unpacked = Vec::new();
     let mut gzip = MultiGzDecoder::new(given).take(form::DOCUMENT_BYTES_MAX as u64);
@@ -76,8 +76,9 @@ fn is_meant_as_document(given: &[u8]) -> bool {
     form::is_cloud_config(text) || has_item(text) || lines.any(|line| line.starts_with(b"coreos:"))
 }
 
-/// Returns whether a template or a MIME message embeds a document that the merged cloud-config lacks. cloud-init skips a part
-/// that is not valid YAML, and the `write_files` of one part replaces that of the parts before it.
+/// Returns whether cloud-init dropped an embedded document in converting `given`, a template or MIME message, to `merged`.
+/// This can happen in two ways: cloud-init skips a part that is not valid YAML, and a later part's `write_files` replaces
+/// that section of earlier parts.
 fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
     let unpacked = form::gunzip(given, form::DOCUMENT_BYTES_MAX);
     let text = String::from_utf8_lossy(unpacked.as_deref().unwrap_or(given)).replace('\r', "");

@@ -12,9 +12,10 @@ use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
 
-/// Loads the document from the systemd credential, or from the user-data if the credential is missing or an unedited copy.
+/// Loads the document from the systemd credential. Uses cloud-init's user-data instead if the credential is missing, or is
+/// an unedited copy of the document in the user-data.
 ///
-/// The user-data is preferred to its copy because it may have changed, or a typo may have truncated the copy.
+/// Such a copy is less reliable: the user-data may have changed since, or a typo may have truncated the copy.
 ///
 /// # Errors
 ///
@@ -59,7 +60,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 }
 
 /// Returns whether the user-data has either a top-level `coreos` section or an embedded document, but not both.
-/// Emptied user-data has neither, so the host keeps its stored document.
+/// If an operator has cleared the user-data, this returns false, so that the host keeps its stored document.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {

@@ -62,7 +62,7 @@ pub enum SourceError {
     /// The server did not respond.
     #[error("cannot fetch {url}: {error}")]
     Fetch {
-        /// The URL that was requested.
+        /// The document's full URL, as the user gave it.
         url: String,
         /// The HTTP client's error.
         error: client::Error,
@@ -70,15 +70,15 @@ pub enum SourceError {
     /// The server responded with an error.
     #[error("cannot fetch {url}: the response status is {status}")]
     Status {
-        /// The URL that was requested.
+        /// The document's full URL, as the user gave it.
         url: String,
-        /// The HTTP status code.
+        /// The HTTP status code, such as 404.
         status: u16,
     },
     /// The last of several attempts failed.
     #[error("{error}; gave up after {attempts} attempts")]
     GaveUp {
-        /// The number of attempts.
+        /// The number of requests made, including the first.
         attempts: u32,
         /// The error of the last attempt.
         error: Box<SourceError>,

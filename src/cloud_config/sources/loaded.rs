@@ -1,4 +1,4 @@
-//! A loaded document with its metadata, and the reading of files.
+//! The result of loading a document, and size-limited file reads.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,16 +16,16 @@ pub struct Loaded {
     pub name: String,
     /// The document; `None` if the source has none and that is not an error.
     pub bytes: Option<Vec<u8>>,
-    /// The metadata from the source.
+    /// The host name and SSH keys that the cloud provider supplied with the document.
     pub metadata: Metadata,
-    /// Addresses from the source, which override the variables of the host.
+    /// The IP addresses that came with the document. A config drive's addresses override those in environment variables.
     pub addresses: Addresses,
-    /// Whether the source is cloud-init's user-data, whose other formats cloud-init handles itself.
+    /// Whether the document is cloud-init's user-data. If so, formats other than cloud-config are left to cloud-init.
     pub shared: bool,
 }
 
-/// Reads a file or, for `-`, the standard input: at most one byte more than a document may have, so that a
-/// larger one is rejected later.
+/// Reads a file, or standard input if `path` is `-`. Stops one byte past the document size limit, so that a later check
+/// can detect and reject an oversized document.
 ///
 /// # Errors
 ///

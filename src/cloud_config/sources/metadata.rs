@@ -13,7 +13,7 @@ use crate::cloud_config::interfaces::{self, InterfaceAddress};
 /// The file where cloud-init stores the metadata of the host.
 pub(crate) const INSTANCE_DATA: &str = "/run/cloud-init/instance-data.json";
 
-/// The files of Afterburn on Fedora CoreOS, Flatcar and Container Linux.
+/// The files to which Afterburn writes cloud metadata on Fedora CoreOS, Flatcar and Container Linux.
 pub(crate) const AFTERBURN_FILES: [&str; 3] = [
     "/run/metadata/afterburn",
     "/run/metadata/flatcar",
@@ -30,7 +30,8 @@ const OBJECTS: [&str; 6] = [
     "/ds",
 ];
 
-/// Returns the JSON pointers of an address in a provider's metadata: `interfaces` is DigitalOcean's, `imds` Azure's.
+/// Returns the JSON pointers at which cloud providers store an address of this `kind` in their metadata.
+/// Pointers with `interfaces` are for DigitalOcean, and pointers with `imds` are for Azure.
 fn pointers(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::PrivateIpv4 => &[
@@ -63,7 +64,7 @@ fn pointers(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Returns the names of an address among Afterburn's attributes, without the prefix and the provider.
+/// Returns the Afterburn variables that may hold an address of this `kind`, without a prefix such as `AFTERBURN_GCP_`.
 fn attributes(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::PrivateIpv4 => &[
@@ -135,7 +136,7 @@ pub(super) fn find_addresses(objects: &[Option<&Value>]) -> Addresses {
 }
 
 /// Returns the addresses in OpenStack's `network_data.json`, or none if any network uses IPv4 DHCP.
-/// The file lacks the address of such a network, which may be the main one.
+/// The file omits addresses assigned by DHCP, so the host's main address could be missing from it.
 pub(super) fn from_network_data(data: &Value) -> Addresses {
     let networks = || items(&data["networks"]);
     if networks().any(|network| network["type"] == "ipv4_dhcp") {

@@ -15,7 +15,7 @@ pub use loaded::Loaded;
 
 use loaded::read;
 
-/// The source of a document.
+/// Where to load the cloud-config from, as selected on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// A file; `-` for the standard input.

@@ -15,13 +15,13 @@ use crate::util::backoff::Backoff;
 /// without blocking the boot for long.
 const ATTEMPTS_MAX: u32 = 15;
 
-/// The delay after the first attempt; it doubles after each further one.
+/// The initial retry delay, which doubles after each failed attempt.
 const DELAY: Duration = Duration::from_millis(100);
 
 /// Maximum delay between two attempts.
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// Fetches a document.
+/// Downloads a document over HTTP or HTTPS, retrying transient failures.
 ///
 /// # Errors
 ///

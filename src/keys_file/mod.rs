@@ -29,7 +29,7 @@ const SIZE_MAX: u64 = 8 * MIB;
 /// A parsed and validated keys file.
 #[derive(Debug, Default)]
 pub(crate) struct KeysFile {
-    /// The keyspace, if the file names one.
+    /// The keyspace (v2 or v3) that the file selects with `api`, if any.
     pub(crate) api: Option<Api>,
     /// Whether the file has `secret: true`, so that no command may print its values.
     pub(crate) is_secret: bool,

@@ -112,7 +112,7 @@ pub(super) fn is_valid_key(key: &str) -> bool {
 }
 
 impl KeysParser<'_> {
-    /// Returns the entries of a YAML mapping, followed by the entries merged in with `<<` that it does not override.
+    /// Returns the entries of a YAML mapping, followed by the entries merged in with `<<`. Overridden entries are omitted.
     fn list_entries<'n>(&self, mapping: &'n Node) -> Result<Vec<NamedNode<'n>>, KeysFileError> {
         let mut entries = Vec::new();
         let mut merged = Vec::new();

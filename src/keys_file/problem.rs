@@ -1,4 +1,4 @@
-//! The errors of a keys file. They name keys but no values, since they end up in CI logs.
+//! The errors of a keys file. Messages may include key names but never values, because the messages end up in CI logs.
 
 use std::io;
 

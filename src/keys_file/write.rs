@@ -105,7 +105,7 @@ fn format_value(value: &[u8], indent: &str) -> String {
     [head].into_iter().chain(lines).collect()
 }
 
-/// Formats a scalar on one line, with the least quoting that is certain to be enough.
+/// Formats a YAML scalar on one line, with the simplest quoting that is known to preserve the text.
 fn format_line(text: &str) -> String {
     let is_plain = text.starts_with(|c: char| c.is_alphanumeric() || "/_.".contains(c))
         && text

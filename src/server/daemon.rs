@@ -22,12 +22,12 @@ use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
 use crate::store::Store;
 
-/// How far each notification extends systemd's start timeout. It is repeated, because replaying a large log or waiting
-/// for other members can take arbitrarily long.
+/// How far each notification extends systemd's start timeout. Notifications are sent repeatedly, because replaying a large
+/// log or waiting for other members can take arbitrarily long.
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum interval between status checks. If only the index has changed, systemd learns of it at the next check.
+/// The maximum interval between refreshes of the status line for systemd. A new index alone does not trigger a refresh.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The polling interval for changes of leader or membership.
@@ -65,7 +65,7 @@ pub(crate) fn run_until_signal(
 
     install_restore(&mut config)?;
 
-    // Take the inherited sockets now, because that must be done before other threads start.
+    // Take the inherited sockets before other threads start, because doing so unsets the `LISTEN_*` environment variables.
     let sockets = Sockets::inherited()?;
 
     let runtime = tokio::runtime::Runtime::new()
@@ -327,7 +327,6 @@ struct Status {
     progress: String,
     /// When the server's certificate expired, if it has.
     expired: Option<Timestamp>,
-    /// Whether a leader is known.
     has_leader: bool,
 }
 
@@ -408,8 +407,8 @@ fn describe_member(view: &AppliedState) -> Status {
     }
 }
 
-/// Returns a warning that lists the initial voters that have not joined, if there are any. An etcd that still runs on
-/// such a host has no leader, so its clients time out.
+/// Returns a warning that lists the initial voters that have not joined, if there are any. After a migration, the old etcd
+/// may still be running on those hosts. It has no leader any more, so its clients time out.
 pub(super) fn describe_absent(store: &Store) -> Option<String> {
     let names = store.name_missing_voters().join(", ");
     (!names.is_empty()).then(|| {

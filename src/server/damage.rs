@@ -9,10 +9,10 @@ use tracing::warn;
 use crate::consensus::{DriverInput, Handle, InputSender, Role};
 use crate::membership::Membership;
 
-/// The description of a diverged store.
+/// The reason that is reported when this member's store has diverged.
 const DAMAGE: &str = "the store differs from that of most members at the same index";
 
-/// The time between two checks.
+/// The interval between checks for divergence.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Starts a task that returns a description of the damage once the member must be replaced.

@@ -25,7 +25,7 @@ impl Embedded {
     ///
     /// # Errors
     ///
-    /// The errors of [`bootstrap::start_host`]; [`Failure::Directory`]: the directory is a standby's.
+    /// The errors of [`bootstrap::start_host`], or [`Failure::Directory`] if the data directory belongs to a standby.
     pub(crate) async fn start(config: &MemberConfig) -> Result<Self, Failure> {
         let thread = RuntimeThread::start("peers")
             .map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -76,7 +76,7 @@ impl Embedded {
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: it failed, or was removed from its own cluster.
+    /// [`Failure::Other`]: the member failed, or was removed from its own cluster.
     pub(crate) async fn wait(&mut self) -> Result<(), Failure> {
         match self.member.next_event().await? {
             MemberEvent::Ready => Ok(()),

@@ -22,8 +22,8 @@ pub(super) fn start(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
-        // Use this host's own identity. That is safe because only callers on the Unix socket are forwarded: a standby
-        // cannot check which hosts are enrolled.
+        // Authenticate to the members with this host's own certificate. That is safe because only requests from the local
+        // Unix socket are forwarded. Remote requests are not, because a standby cannot check which hosts are enrolled.
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)
@@ -61,8 +61,8 @@ pub(super) fn start(
     });
 }
 
-/// Returns the connector for the members' client ports. It presents a certificate only if this host requires one from all
-/// of its own clients. Otherwise the standby would admit callers that the members refuse.
+/// Returns the TLS connector for the members' client ports. The connector presents a client certificate only if this standby
+/// requires certificates from all of its own clients. Otherwise anonymous callers could use the standby's certificate.
 fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     let read_ca = |files: &Option<TlsFiles>| files.as_ref()?.ca.clone();
     match (read_ca(&config.client_tls), read_ca(&config.peer_tls)) {

@@ -169,7 +169,7 @@ pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     Err(Failure::Options(Refusal::lacks_tls_mode().to_string()))
 }
 
-/// Warns if a member whose cluster uses managed TLS serves without it.
+/// Warns if this member runs with `-tls off` although its cluster uses managed TLS.
 pub(super) fn warn_if_declined(config: &MemberConfig) {
     if config.managed.is_declined {
         warn!(
@@ -198,8 +198,8 @@ fn read_roles(path: &Path) -> Result<BTreeMap<String, Permissions>, Failure> {
     )))
 }
 
-/// Reads the token of `-join-token-file`. An enrolled worker only gets a warning if that fails, since provisioning tools wipe
-/// a token after its use.
+/// Reads the token from `-join-token-file`. If the worker is already enrolled, a failure is only a warning, because
+/// provisioning tools delete the token after use.
 pub(super) fn read_token(
     config: &MemberConfig,
     warn: impl FnOnce(String),

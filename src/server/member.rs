@@ -40,19 +40,19 @@ use crate::transport::{
 };
 use crate::wal::{DataDir, EntryKind, Note, RealDisk, StorageError, random_number, write_snapshot};
 
-/// Polling interval for the applied state.
+/// The polling interval while waiting for a log entry to be applied.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Polling interval while the cluster is forming.
 const FORMING_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The time for the last messages to be sent after everything else has stopped.
+/// The grace period at the end of shutdown for sending the last queued messages.
 const LAST_MESSAGES_WAIT: Duration = Duration::from_millis(50);
 
 /// Maximum wait at shutdown for cancelled lock calls to remove their keys.
 const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Maximum wait for a leadership transfer; below `TimeoutStopSec` of the unit.
+/// Maximum wait for a leadership transfer at shutdown. It must be shorter than the systemd unit's `TimeoutStopSec`.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// A running member.
@@ -70,21 +70,21 @@ pub(super) struct Member {
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     pages: Arc<Pages>,
-    /// With managed TLS, clients are served only once the cluster is secured.
+    /// With managed TLS, the state needed to enable access control. Clients are not served until it is enabled.
     managed: Option<(ManagedTls, Arc<Service>)>,
     stop: watch::Sender<bool>,
     /// The data directory, locked while this value lives.
     directory: DataDir,
     identity: Identity,
-    /// The members that the cluster named when it admitted this one.
+    /// The member list that this member received when it was admitted to the cluster.
     named_members: Vec<Identity>,
-    /// The index of the entry that must be applied before clients are served; none once they are.
+    /// The Raft index that must be applied before clients are served, or `None` once the member is serving.
     needed_index: Option<u64>,
 }
 
 /// A lifecycle event of a running member.
 pub(super) enum MemberEvent {
-    /// The entries that clients need are applied.
+    /// The member has applied enough of the log to serve clients.
     Ready,
     /// The member was removed from the cluster.
     Removed,
@@ -97,7 +97,7 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: Raft refuses the recovered state, or the system has no thread for it.
+    /// [`Failure::Other`]: Raft rejects the recovered state, or a thread cannot be spawned.
     pub(super) fn start(
         config: &MemberConfig,
         metrics: &Arc<ServerMetrics>,
@@ -222,7 +222,7 @@ impl Member {
         self.membership.takeover = Some(state);
     }
 
-    /// Has the cluster record the URL of `-v3-addr`, and the client URLs if there are several.
+    /// Starts tasks that publish this member's `-v3-addr` URL to the cluster, and its client URLs if it has several.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
         let service = Service::new(self.handle(), V3Limits::default());
         let id = self.identity.id;
@@ -237,17 +237,17 @@ impl Member {
         self.handle.clone()
     }
 
-    /// Returns the handler of its client port.
+    /// Returns the request handler for the client port.
     pub(super) fn client_endpoint(&self) -> Endpoint {
         Endpoint::Member(Port::Client, self.pages.clone())
     }
 
-    /// Returns the handler of its monitoring port.
+    /// Returns the request handler for the monitoring port.
     pub(super) fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Member(Port::Monitoring, self.pages.clone())
     }
 
-    /// Returns the handler of its peer port.
+    /// Returns the request handler for the peer port.
     pub(super) fn peer_endpoint(&self) -> Endpoint {
         let pages = PeerPages::Member(self.membership.clone());
         Endpoint::Member(Port::Peer(pages), self.pages.clone())
@@ -257,8 +257,8 @@ impl Member {
     ///
     /// # Errors
     ///
-    /// - [`Failure::Directory`]: the data directory has vanished, or is a copy of a running member's.
-    /// - [`Failure::Other`]: the disk failed, the driver stopped, or another member has this one's name or address.
+    /// - [`Failure::Directory`]: the data directory has vanished, or was copied from a member that is still running.
+    /// - [`Failure::Other`]: the disk failed, the driver stopped, or another member has the same name or address.
     pub(super) async fn next_event(&mut self) -> Result<MemberEvent, Failure> {
         let event = self.wait_for_event().await;
         // Report a vanished directory ahead of any other error, to prevent a restart that might found an empty cluster.
@@ -315,8 +315,8 @@ impl Member {
         }
     }
 
-    /// Transfers leadership, if this member has it, and waits until another member leads: the successor needs the last entries
-    /// and the vote of this one. Gives up after two attempts of one election timeout each.
+    /// Transfers leadership if this member is the leader. Waits for the election, because the successor needs this member's
+    /// last log entries and vote. Gives up after two attempts of one election timeout each.
     pub(super) async fn transfer_leadership(&self, election_timeout: Duration) {
         let me = self.identity.id;
         let leader = || self.handle.applied().raft_status.leader;
@@ -351,13 +351,13 @@ impl Member {
         let _ = self.stop.send(true);
     }
 
-    /// Waits briefly until the call that has removed this member has its response.
+    /// Waits briefly, so that the client that requested this member's removal gets its response before shutdown.
     pub(super) async fn wait_for_last_response(&self) {
         let waiting = self.handle.wait_for_stop_delays();
         let _ = tokio::time::timeout(WITHDRAWAL_WAIT_MAX, waiting).await;
     }
 
-    /// Waits briefly until the lock calls that [`Member::end_requests`] has ended have left their queues.
+    /// Waits briefly for the lock requests cancelled by [`Member::end_requests`] to delete their keys from the lock queues.
     pub(super) async fn wait_for_withdrawals(&self) {
         let waiting = self.handle.wait_for_stop_delays();
         if tokio::time::timeout(WITHDRAWAL_WAIT_MAX, waiting)
@@ -400,7 +400,7 @@ impl Member {
 
         let mut list = self.membership.member_list();
         if list.members.is_empty() {
-            // Fall back to the members named at admission, because no cluster data has arrived yet.
+            // Fall back to the member list received when joining, because no cluster data has been replicated here yet.
             list.members = self.named_members;
         }
         list.members.retain(|other| other.id != self.identity.id);
@@ -408,8 +408,10 @@ impl Member {
     }
 }
 
-/// Returns the credentials that this member accepts from joining hosts. The discovery token is the stored one, even if the
-/// options now name another. Managed TLS revokes the token, and so does a secret file without `-discovery`.
+/// Returns the credentials that this member accepts from joining hosts.
+///
+/// The discovery token comes from the data directory, even if the options now name a different token. It is not accepted
+/// with managed TLS, or if a peer secret is configured and `-discovery` is not.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
@@ -478,7 +480,7 @@ fn peers(
     )
 }
 
-/// Returns the handler of the requests of followers about enrolled hosts.
+/// Returns the callback with which the leader handles followers' requests about the liveness of enrolled hosts.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }
@@ -569,7 +571,8 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
     }
 }
 
-/// Waits until the cluster has the new name of a renamed member: before that, its agents would not find their drain.
+/// Waits until the cluster has recorded this member's new name, if it was renamed. Until then, agents on this host could
+/// not see that the host is drained.
 async fn wait_for_name(handle: &Handle, own: &Identity) {
     let is_pending = || {
         (handle.applied().store.member(own.id)).is_some_and(|recorded| recorded.name != own.name)
@@ -582,7 +585,7 @@ async fn wait_for_name(handle: &Handle, own: &Identity) {
     }
 }
 
-/// Lists the peer URLs of the initial voters that have not joined; none unless the cluster is forming.
+/// Lists the peer URLs of the initial voters that have not joined. Returns `None` once the cluster has formed.
 fn list_missing_voters(handle: &Handle) -> Option<String> {
     let store = &handle.applied().store;
     let voters = store.join_permits().filter(|permit| !permit.is_learner);

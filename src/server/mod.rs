@@ -1,8 +1,9 @@
 //! A whole server: it binds its ports, starts a member or a standby, and runs until it is stopped.
 //!
-//! A server may change from a member to a standby and back many times; its ports stay open, and what they serve changes.
-//! `member` is a running member, [`standby`] a standby, `ports` the two ports, `embedded` a member without ports, and
-//! [`daemon`] the server as a service.
+//! A server may change from a member to a standby and back many times. Its ports stay open, and only their handlers change.
+//!
+//! `member` and [`standby`] implement the two roles, and `ports` manages the listening sockets. `embedded` runs a member
+//! without ports. [`daemon`] adds signal handling and systemd notifications.
 
 pub mod daemon;
 mod damage;
@@ -64,14 +65,14 @@ pub use tls::Tls;
 pub struct Server {
     config: MemberConfig,
     client: Port,
-    /// The URL of `-v3-addr`.
+    /// The advertised URL of the `-v3-addr` listener, if there is one.
     v3_url: Option<String>,
     peer: Port,
     /// The port of `-metrics-addr`, if that option is set.
     monitoring: Option<Port>,
     metrics: Arc<ServerMetrics>,
     reporter: Arc<Reporter>,
-    /// The thread of the peer port and of the connections to peers.
+    /// The dedicated thread that serves the peer port and the connections to peers.
     thread: RuntimeThread,
     tls: Tls,
     /// The task that renews the registration with the discovery service.
@@ -89,29 +90,28 @@ pub enum Condition {
     Starting,
     /// A member that serves clients.
     Member(consensus::Handle),
-    /// A standby, and the leader as far as it knows.
+    /// A standby. The channel holds the leader that the standby currently knows, if any.
     Standby(watch::Receiver<Option<Identity>>),
 }
 
-/// The server's role at present.
 enum Role {
     Member(Box<Member>),
     Standby(Box<Standby>),
-    /// A standby was admitted; clients are redirected until the data of the cluster is here.
+    /// A standby that was admitted as a member. It keeps redirecting clients until it has received the cluster's data.
     Joining(Box<Member>, Box<Standby>),
-    /// A member that was removed for good, as in etcd 3; the server stops.
+    /// A member that was removed permanently. As in etcd 3, the server stops instead of becoming a standby.
     Removed(Box<Member>),
     /// A change of roles failed, and the server stops.
     None,
 }
 
 impl Server {
-    /// Binds the ports and starts serving. Ports are reserved before the data directory is opened; the client port opens
-    /// once the data of the cluster is here, or clients can be redirected.
+    /// Binds the ports, opens the data directory, and starts a member or a standby. The client port accepts connections only
+    /// once this host has the cluster's data or can redirect clients.
     ///
     /// # Errors
     ///
-    /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or as for [`bootstrap::start_host`].
+    /// [`Failure`]: a TLS file is not valid, a port cannot be bound, or [`bootstrap::start_host`] fails.
     pub(crate) async fn start(mut config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
         timeouts::configure(config.election_timeout);
         if config.proxy.is_some() {
@@ -141,7 +141,8 @@ impl Server {
         monitoring::warn_if_quota_exceeds_memory(&config);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client), ("peer", &peer)]);
 
-        // Hold the sender until startup ends, so that early monitoring connections close once a member or standby runs.
+        // Keep `_starting` alive until this function returns. Dropping it closes the monitoring connections that were
+        // accepted during startup.
         let (_starting, stopped) = watch::channel(false);
         let policy = connection_policy(&config, &metrics, stopped);
         let monitoring = monitoring::open_port(&config, &tls, http::starting(policy)).await?;
@@ -346,7 +347,7 @@ impl Server {
         )
     }
 
-    /// Starts serving clients. Called once the member has applied the log entries that they need.
+    /// Starts serving clients. Called once the member reports `MemberEvent::Ready`.
     fn serve_clients(&mut self) -> Result<(), Failure> {
         // Check the TLS options again, because a new member learns only now whether the cluster uses managed TLS.
         if let Role::Member(member) | Role::Joining(member, _) = &self.role

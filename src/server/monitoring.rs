@@ -17,7 +17,7 @@ use crate::limits;
 ///
 /// # Errors
 ///
-/// [`Failure::Other`]: it cannot be bound or opened.
+/// [`Failure::Other`]: the port cannot be bound or opened.
 pub(super) async fn open_port(
     config: &MemberConfig,
     tls: &Tls,

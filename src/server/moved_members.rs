@@ -17,7 +17,7 @@ use crate::host::Failure;
 use crate::net::staggered_race;
 use crate::transport::{Inbox, Local, Purpose, Report, dial};
 
-/// The interval between searches. Elections usually finish sooner, so searches are rare.
+/// The interval between searches for moved members while there is no leader. Elections usually finish sooner.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The sources of other members' addresses.
@@ -78,7 +78,7 @@ impl Search {
                     if let Some(report) = identify(&local, &address, &members).await {
                         inbox(report);
                     }
-                    // Always return an error, so that the race goes on to probe every address.
+                    // Return an error so that every address is probed: `staggered_race` stops at the first success.
                     Err::<(), ()>(())
                 }
             });

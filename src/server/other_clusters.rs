@@ -20,13 +20,13 @@ use crate::transport::{DialError, KnownMembers, Local, Purpose, dial, redial_int
 use crate::util::backoff::Backoff;
 use crate::wal::{DataDir, Founding};
 
-/// The time between two checks of a host that responds.
+/// The interval between probes of a reachable peer, to learn which cluster it belongs to.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The time between two warnings about the same host.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long to wait for a peer that dialled during its startup to respond as a member.
+/// How long to keep probing a peer that may still be starting, until it reports itself as a member.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
@@ -80,8 +80,8 @@ impl OtherClusters {
         }
     }
 
-    /// Returns a failure if this new, unused cluster must yield to one that another configured peer founded at the same time.
-    /// The cluster with more members wins, and the lower address breaks a tie.
+    /// Detects that a configured peer has founded a second cluster while this cluster is still unused. Returns a failure
+    /// if this member must stop and join that cluster. The larger cluster wins, and the lower address breaks a tie.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
@@ -122,8 +122,9 @@ impl OtherClusters {
         Vec::new()
     }
 
-    /// Dials a configured peer address repeatedly while it belongs to no member. This keeps a reinstalled host at that address
-    /// from founding its own cluster, even after `removeDelay` has removed its old membership.
+    /// Dials a configured peer address repeatedly while no member has that address. A reinstalled host there learns from the
+    /// connection that this cluster exists, and does not found its own. This works even after `removeDelay` has removed
+    /// the host's old membership.
     async fn watch_address(&self, address: &Address) {
         let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
         let mut members = self.known.members();
@@ -174,7 +175,7 @@ impl OtherClusters {
             if self.may_yield()
                 && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
                 && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
-                // Check again, because a client may have written in the meantime.
+                // Check again that the store is unused, because a client may have written to it during the probes.
                 && self.may_yield()
             {
                 return Some(Failure::Other(format!(

@@ -1,5 +1,5 @@
-//! Keeps `etcd.service` from starting with an empty store on a host that has another etcd's data. The unit lists such data
-//! directories before each start, because its sandbox and its user may hide them from this process.
+//! Keeps `etcd.service` from starting with an empty store on a host that has another etcd's data. The unit lists such
+//! data directories before each start, because this process is sandboxed and unprivileged and may not be able to see them.
 
 use std::path::Path;
 

@@ -43,7 +43,7 @@ pub(crate) struct Port {
 enum State {
     /// Bound to each address; no client can connect yet.
     Reserved(Vec<TcpSocket>),
-    /// Opened by the service manager; clients that connect wait.
+    /// A listening socket inherited from systemd. Connections wait in its accept queue until the port opens.
     Inherited(std::net::TcpListener),
     /// Serves the current endpoint.
     Open(watch::Sender<Endpoint>, JoinHandle<()>),
@@ -167,7 +167,8 @@ impl Port {
             hides_v2: !etcd3.has_v2,
             hides_gateway: !etcd3.has_gateway,
             ignores_common_names: !etcd3.has_certificate_users,
-            // Exclude managed TLS, because its handshake does not verify who signed a client certificate.
+            // With managed TLS, do not grant administrator rights merely for having a client certificate, because the
+            // handshake does not verify who signed it.
             certifies_administrators: config.is_etcd3 && !config.managed.is_on,
             hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
             ..ListenerOptions::default()

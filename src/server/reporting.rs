@@ -38,7 +38,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum interval between reports. Changes during the pause are batched into the next report.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The interval at which a member saves statuses that changed without a notification.
+/// The interval at which a member checks for unsaved status changes, because not every change sends a notification.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the reporter that builds this host's status report.
@@ -78,8 +78,8 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
 
 /// Restores the statuses from the member's last run, and returns a future that saves them whenever they change.
 ///
-/// Nothing is saved below cluster version 4, because a downgrade is still possible. Older releases refuse a data directory
-/// that has the status file but no member.
+/// Nothing is saved below cluster version 4, because the host may still be downgraded. Older releases refuse to start if
+/// the data directory contains the status file but no member data.
 pub(super) fn keep_statuses(
     reporter: Arc<Reporter>,
     disk: RealDisk,
@@ -143,7 +143,7 @@ impl WorkerReports {
         request
     }
 
-    /// Records the response to a poll.
+    /// Stores the polled member's address and its response to the heartbeat, for `run` to act on.
     pub(super) fn record(&self, member: &Address, response: &Response<Bytes>) {
         let result = response.headers().get(HEARTBEAT_HEADER).cloned();
         self.polled.send_replace(Some((member.clone(), result)));

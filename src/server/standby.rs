@@ -17,8 +17,8 @@ use crate::membership::client::{NoMemberList, RetryPolicy, find_member_list};
 use crate::transport::PeerPort;
 use crate::wal::Note;
 
-/// The longest time between two requests for the member list while no leader is known, so that clients do not wait
-/// longer than an election takes.
+/// The maximum interval between member list requests while no leader is known. It is short, so that clients are redirected
+/// soon after an election ends.
 const LEADERLESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum interval between member list requests while a leader is known. It bounds how long clients are redirected
@@ -109,7 +109,7 @@ impl Standby {
     }
 
     /// Waits for a free slot, joins, and returns the member ready to start. The first attempt to join comes after one
-    /// sync interval, so that a member that was removed stays away for at least that long.
+    /// sync interval, so that a removed member does not rejoin immediately.
     ///
     /// # Errors
     ///

@@ -47,8 +47,8 @@ impl Tls {
             peer.clone()?;
         }
 
-        // Only warn about the remaining problems: other clients may accept a certificate that etcdctl rejects, and a single
-        // member has no peer links.
+        // Only warn about the remaining problems. Other clients may accept a client port certificate that etcdctl rejects,
+        // and a member without peers does not use its peer certificate.
         for outcome in [client, peer] {
             if let Some(problem) = outcome.unwrap_or_else(|failure| Some(failure.to_string())) {
                 warn!("{problem}");
@@ -101,7 +101,7 @@ impl Tls {
             ),
         };
 
-        // With managed TLS, do not use the discovery token as a credential, because workers know the URL too.
+        // With managed TLS, do not accept the discovery token as a join credential, because workers know the token too.
         let discovery = if managed.is_none() {
             config.discovery.as_ref()
         } else {
@@ -151,7 +151,7 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// [`Failure::Options`]: the first file that cannot be read or is not valid; all of the old ones stay in effect.
+    /// [`Failure::Options`]: a file cannot be read or is not valid. The previous certificates and secrets stay in effect.
     pub fn reload(&self) -> Result<bool, Failure> {
         let prepared = self.prepare()?;
         let secrets = self.access.secrets.read_again();

@@ -16,14 +16,14 @@ use crate::fleet::rollout::state::RecordUpdate;
 pub struct Condition {
     /// The value that the file must have.
     pub value: Option<Bytes>,
-    /// The modifiedIndex that the file must have; 0 means absent, as in etcd 0.4.
+    /// The `modifiedIndex` that the file must have. As in etcd 0.4, 0 matches any index.
     pub index: Option<u64>,
 }
 
 /// A validated change of the store. TTLs are relative, and become deadlines when the command is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Create or replace (`PUT`); a directory is never replaced.
+    /// Create a node or replace a file (`PUT`). A directory is never replaced.
     Set {
         /// The key to create or replace.
         path: Path,
@@ -32,9 +32,9 @@ pub enum Command {
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
-    /// Create, and fail if it exists (`PUT prevExist=false`).
+    /// Create a node, and fail if its key exists (`PUT prevExist=false`).
     Create {
-        /// The key to create.
+        /// The key to create. Missing parent directories are created too.
         path: Path,
         /// The new node's content: a value or a directory.
         content: Content,
@@ -43,7 +43,7 @@ pub enum Command {
     },
     /// Create a node whose name sorts after all earlier ones (`POST`).
     CreateInOrder {
-        /// The directory of the new node.
+        /// The parent directory of the new node. It is created if it is missing.
         directory: Path,
         /// The new node's content: a value or a directory.
         content: Content,
@@ -61,8 +61,8 @@ pub enum Command {
         /// The new time to live; none for no limit.
         ttl: Option<Duration>,
     },
-    /// Set the time to live of a node and keep its value (`refresh=true`), without an event for watchers and
-    /// history. The index increases, and with it a file's modifiedIndex, as in etcd 2.x.
+    /// Set the TTL of a node and keep its value (`refresh=true`). No event reaches watchers or the history.
+    /// As in etcd 2.x, the store index and a file's `modifiedIndex` still increase.
     Refresh {
         /// The key whose time to live is set.
         path: Path,
@@ -77,14 +77,14 @@ pub enum Command {
         path: Path,
         /// The value or index that the file must have.
         condition: Condition,
-        /// The new value.
+        /// The value to write if the condition holds.
         value: Bytes,
         /// The new time to live; none for no limit.
         ttl: Option<Duration>,
     },
-    /// Remove a file, or a directory if that is allowed.
+    /// Remove a file. Removing a directory requires `directory` or `recursive`.
     Delete {
-        /// The key to remove.
+        /// The key to remove, which must exist and must not be the root.
         path: Path,
         /// Whether an empty directory may be removed (`dir=true`).
         directory: bool,
@@ -98,16 +98,16 @@ pub enum Command {
         /// The value or index that the file must have.
         condition: Condition,
     },
-    /// Apply several operations in one step.
+    /// Apply several operations atomically.
     Transaction(Transaction),
-    /// Apply a command on keys once, however often a client sends it with this idempotency key.
+    /// Apply a write at most once, even if the client retries it with the same idempotency key.
     Once {
-        /// The idempotency key.
+        /// The value of the client's `Idempotency-Key` header.
         key: Bytes,
         /// The command to apply at most once.
         command: Box<Command>,
     },
-    /// Apply a command on keys only if the state that authorized it is unchanged. Otherwise a lagging member could allow
+    /// Apply a write only if the state under which it was authorized is unchanged. Otherwise a lagging member could allow
     /// writes under outdated access rules.
     Checked {
         /// The authorization to recheck at apply time.
@@ -117,7 +117,7 @@ pub enum Command {
     },
     /// Remove the nodes whose deadline is at or before the entry's stamp; proposed by the leader.
     Expire,
-    /// Advance the cluster's clock to the entry's stamp, so that it survives a restart of all members.
+    /// Advance the cluster's clock to the log entry's timestamp, so that the elapsed time survives a restart of all members.
     Tick,
     /// Set the offset between the cluster's clock and wall time. Proposed at founding, and when the leader finds the offset
     /// wrong, for example after all members were stopped for a while.
@@ -129,9 +129,9 @@ pub enum Command {
     PutMember(Member),
     /// Remove a member: removes `/_etcd/machines/NAME` if the key still belongs to that id.
     RemoveMember {
-        /// The member's id.
+        /// The id of the member, or of an unused join permit.
         id: MemberId,
-        /// The member's name.
+        /// The name to report in the error if `id` is unknown.
         name: String,
     },
     /// Remove a member, and add the one that takes its place.
@@ -143,9 +143,9 @@ pub enum Command {
     },
     /// Set the cluster's settings: writes `/_etcd/config`.
     PutSettings(Bytes),
-    /// Change users and roles, which are not keys.
+    /// Change users and roles. They are stored outside the key tree, so the store index does not advance.
     ChangeAccess(Change),
-    /// Raise an alarm of a member, or end it. Members report their own, and an operator may end any.
+    /// Raise or clear a member's alarm. Each member reports its own alarms, and an operator may clear any alarm.
     SetAlarm(AlarmChange),
 }
 
@@ -154,11 +154,11 @@ pub enum Command {
 pub struct Check {
     /// The [`Store::access_hash`](super::Store::access_hash) under which the write was authorized.
     pub rules: u64,
-    /// The kind of node that must still be absent, because the caller may not change it.
+    /// The kind of node that must not be at the command's key, because the caller has no permission to change that kind.
     pub absent: Absent,
 }
 
-/// The kind of node whose absence a check relies on.
+/// The kind of node that must not exist at a key for the authorization of a write to remain valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// The key may hold any kind of node.
@@ -250,8 +250,8 @@ impl Command {
     }
 }
 
-/// The id of a command, by which it is applied once however often it is sent: the member that accepted it, and
-/// a number that increases on that member, even across restarts.
+/// The unique id of a command, which prevents a resent command from being applied twice. The sequence number increases on
+/// each member, even across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CommandId {
     /// The member that accepted the request.
@@ -267,14 +267,14 @@ pub struct Stamped {
     pub stamp: ClusterTime,
     /// The id for deduplication; `None` for the leader's own commands.
     pub id: Option<CommandId>,
-    /// The command to apply.
+    /// The command to apply. It is skipped if `id` was already applied.
     pub command: Command,
 }
 
-/// A decoded log entry of any supported cluster version. [`Command`] stays the command set of version 1.
+/// A decoded log entry of any supported cluster version. Commands added after version 1 go here, not into [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LogEntry {
-    /// A command of version 1.
+    /// A command that has existed since cluster version 1.
     Command(Stamped),
     /// An increase of the cluster version.
     Raise {
@@ -312,7 +312,7 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: HostChange,
     },
-    /// The records that result from a decision of the coordinator.
+    /// An update of the rollout and drain records that the leader has decided on, from cluster version 6 on.
     Decision {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -374,7 +374,8 @@ impl LogEntry {
 pub(crate) struct KeyRenewals {
     /// The caller, whose rights to the v3 keys are checked when the command is applied.
     pub(crate) caller: Principal,
-    /// The hash of the access rules under which a member has authorized the v2 keys, as in a [`Check`].
+    /// The hash of the access rules under which the v2 renewals were authorized. As with a [`Check`], the command is refused
+    /// if the rules have changed since.
     pub(crate) rules: u64,
     pub(crate) renewals: Vec<Renewal>,
 }
@@ -384,16 +385,16 @@ pub(crate) struct KeyRenewals {
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
-    /// The keys that must have a TTL or a lease, in either keyspace and without a leading slash.
+    /// The service keys that must still exist with a TTL or a lease, in either keyspace. They have no leading slash.
     pub(crate) required_announcements: Vec<String>,
     pub(crate) update: RecordUpdate,
-    /// The record for the history, if the entry has an author.
+    /// The action to record in the audit log, if the log entry has an author.
     pub(crate) action: Option<AdminAction>,
-    /// The ID of a change that is undone together with the update. That undo must be possible.
+    /// The ID of a key change to undo atomically with `update`. If the undo fails, the whole decision is refused.
     pub(crate) undo: Option<u64>,
 }
 
-/// An administrative action, which is recorded if its command succeeds.
+/// An administrative action, which is recorded in the audit log if its command succeeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminAction {
     /// Whether the action is allowed without the root role.
@@ -406,7 +407,6 @@ pub(crate) struct AdminAction {
 /// The command that raises the cluster version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VersionRaise {
-    /// The new version.
     pub(crate) version: ClusterVersion,
     /// The members that reported support for the new version. The command fails if the cluster has any other member.
     pub(crate) members: Vec<MemberId>,

@@ -2,13 +2,13 @@
 
 use super::Path;
 
-/// An error of the v2 API. `http` maps it to a status.
+/// An error of the v2 API. The `http` module maps it to an HTTP status code.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} ({cause}) [{}, index {index}]", .code.message(), .code.number())]
 pub struct Error {
-    /// The v2 error code.
+    /// The kind of error, which determines the `errorCode` and `message` of the response.
     pub code: Code,
-    /// The cause; usually a key.
+    /// The `cause` field of the response, which is usually the affected key.
     pub cause: String,
     /// The store's index when the error occurred.
     pub index: u64,
@@ -55,7 +55,7 @@ pub enum Code {
     TtlNotANumber = 202,
     /// An index that is not a number below 2^64.
     IndexNotANumber = 203,
-    /// An update without a value and a TTL.
+    /// An update that has neither a value nor a TTL.
     ValueOrTtlRequired = 204,
     /// A parameter with an invalid value.
     InvalidField = 209,
@@ -71,7 +71,7 @@ pub enum Code {
     LeaderElection = 301,
     /// An alarm stops writes.
     Alarm = 302,
-    /// The access rules changed between the check of a request and its application.
+    /// The access rules changed after the request was authorized and before it was applied.
     RulesChanged = 303,
     /// The history does not reach back to the requested index.
     EventIndexCleared = 401,
@@ -104,7 +104,7 @@ impl Code {
         Self::RulesChanged,
     ];
 
-    /// Returns the code with this number.
+    /// Converts a numeric `errorCode`. Returns `None` for an unknown number.
     pub(super) fn from_number(number: u64) -> Option<Self> {
         Self::ALL
             .into_iter()

@@ -2,7 +2,7 @@
 
 use super::{ClusterTime, Path, Value};
 
-/// The action of an event.
+/// The operation that produced an event, shown as `action` in v2 responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// The node was read.
@@ -26,7 +26,7 @@ pub enum Action {
 /// A node as shown in an event, without the nodes below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeView {
-    /// The node's key.
+    /// The node's absolute path, shown as `key` in responses.
     pub path: Path,
     /// The file's value; `None` for a directory or a removed node.
     pub value: Option<Value>,
@@ -34,8 +34,8 @@ pub struct NodeView {
     pub directory: bool,
     /// The time at which the node expires, on the cluster's clock.
     pub deadline: Option<ClusterTime>,
-    /// The seconds left at the time of the event, rounded up; 0 is not shown. Negative if the node is overdue, because
-    /// no leader removed it.
+    /// The seconds until expiry at the time of the event, rounded up. Responses omit a TTL of 0. The TTL is negative if the
+    /// deadline has passed and no leader has removed the node yet.
     pub ttl: i64,
     /// The store index of the node's last change.
     pub modified: u64,
@@ -48,11 +48,11 @@ pub struct NodeView {
 pub struct Event {
     /// The kind of change.
     pub action: Action,
-    /// The node afterwards; its `modified` is the event's index.
+    /// The node after the change. Its `modified` field is the event's index.
     pub node: NodeView,
     /// The node before the change, if it existed. It is boxed to save memory, because most events have none.
     pub prev_node: Option<Box<NodeView>>,
-    /// The keys below `node` that were removed with it, sorted; watchers of those receive the event too.
+    /// The keys below `node` that were removed with it, sorted. Watchers of these keys receive the event too.
     pub removed: Box<[Path]>,
 }
 

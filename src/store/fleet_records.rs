@@ -10,9 +10,9 @@ use crate::fleet::rollout::{
 /// The records of rollouts and drains, in the representation that the cluster version uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FleetRecords {
-    /// The records up to version 5, where each member runs the rollout rules when it applies an entry.
+    /// The representation up to cluster version 5, where each member runs the rollout rules when it applies a log entry.
     Legacy(Records),
-    /// The records from version 6 on, where members only store what the leader has decided.
+    /// The representation from cluster version 6 on, where members only store what the leader has decided.
     Table(RecordTable),
 }
 
@@ -21,7 +21,7 @@ pub(crate) enum FleetRecords {
 pub(crate) struct RegisteredHook<'a> {
     /// The hook's keys, other than the key that names the rollout.
     pub(crate) keys: &'a [String],
-    /// The labels of the keys that hold the hook's templates.
+    /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: &'a [String],
     pub(crate) recursive: bool,
     pub(crate) trust: StepTrust,
@@ -76,12 +76,12 @@ impl FleetRecords {
         }
     }
 
-    /// Returns whether any change was applied.
+    /// Returns whether the rollout and drain records have ever been changed.
     pub(crate) fn is_used(&self) -> bool {
         self.revision() > 1
     }
 
-    /// Returns whether a host has any record.
+    /// Returns whether `host` appears in the rollout and drain records.
     pub(crate) fn has_host(&self, host: &str) -> bool {
         match self {
             Self::Legacy(records) => records.has_host(host),
@@ -89,7 +89,7 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the records of one host.
+    /// Returns the rollout and drain records that belong to `host`.
     pub(crate) fn own(&self, host: &str) -> OwnRecords {
         match self {
             Self::Legacy(records) => records.own(host),
@@ -97,7 +97,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the reason of a host's drain.
+    /// Returns the reason given for draining `host`, if it has a drain with this `cause`.
     pub(crate) fn find_drain(&self, host: &str, cause: Cause) -> Option<&String> {
         match self {
             Self::Legacy(records) => records.drains.get(&(host.to_owned(), cause)),
@@ -105,8 +105,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that can block others outside a rollout: those with a recorded absence, a queued reboot or a service
-    /// instance.
+    /// Lists the hosts that other hosts may have to wait for even if they share no rollout. Such a host has a recorded
+    /// absence, a queued reboot or a service instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -163,7 +163,8 @@ impl FleetRecords {
         })
     }
 
-    /// Returns the halt, if any, that forbids applying `view` for a client that does not take part in the rollout.
+    /// Returns the halt, if any, that forbids applying the key values in `view`. This is for clients that do not take
+    /// part in the rollout.
     pub(crate) fn find_halt(&self, group: &Group, host: &str, view: &View) -> Option<Obstacle> {
         match self {
             Self::Legacy(records) => records.rollouts.get(group)?.find_halt(host, view),
@@ -182,7 +183,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the additional keys of the hooks that caused a rollout's active or ended halts.
+    /// Lists the keys followed by the hooks that have halted a rollout, now or earlier. The key that names the rollout is
+    /// not included.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records
@@ -232,15 +234,15 @@ impl FleetRecords {
         }
     }
 
-    /// Converts the records to the form of cluster version 6, unless they have it.
+    /// Converts legacy records to the table that cluster version 6 uses. Does nothing if they are already converted.
     pub(super) fn migrate(&mut self) {
         if let Self::Legacy(records) = self {
             *self = Self::Table(records.migrate());
         }
     }
 
-    /// Adjusts the records after a restore that skipped to this index and revision, since hosts may have applied changes that
-    /// were lost.
+    /// Adjusts the records after a restore from backup, because hosts may have applied changes that the backup lacks.
+    /// The arguments are the index and revision at which the restored keyspaces resume.
     pub(super) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         match self {
             Self::Legacy(records) => records.recover(v2_index, v3_revision),
@@ -248,7 +250,7 @@ impl FleetRecords {
         }
     }
 
-    /// Moves the records of a renamed member.
+    /// Moves a renamed member's rollout and drain records to its new name.
     pub(super) fn rename(&mut self, old: &str, new: &str) {
         match self {
             Self::Legacy(records) => records.rename(old, new),
@@ -293,7 +295,7 @@ impl FleetQueue<'_> {
         }
     }
 
-    /// Returns the status of a hook or, without a group, of a reboot.
+    /// Returns the status of the host's hook in the rollout `group`. If `group` is `None`, returns the status of its reboot.
     pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
         match self {
             Self::Legacy(queue) => queue.news(host, group),
@@ -301,7 +303,7 @@ impl FleetQueue<'_> {
         }
     }
 
-    /// Returns what blocks a host's waiting hook or, without a group, its reboot.
+    /// Returns what blocks the host's hook in the rollout `group`. If `group` is `None`, returns what blocks its reboot.
     pub(crate) fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
         match self {
             Self::Legacy(queue) => queue.find_obstacle(host, group),

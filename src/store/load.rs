@@ -43,7 +43,7 @@ impl Store {
         Ok(())
     }
 
-    /// Replaces the users, the roles and their ranges.
+    /// Replaces the users, the roles, and the roles' permissions on v3 key ranges.
     pub(crate) fn load_access(&mut self, rules: Rules, grants: Grants) {
         self.access = Arc::new(rules);
         self.v3.grants = Arc::new(grants);

@@ -5,7 +5,7 @@
 //!
 //! - `command`, `transaction`, `event`, `error`, `time`: inputs and outputs.
 //! - `tree`: the keys and their listings. `state`: members, permits, applied command ids, idempotency keys, alarms, counters.
-//! - `apply`: a file for each verb. A changed rule needs a new cluster version.
+//! - `apply`: one file per kind of command. Changing how a command is applied needs a new cluster version.
 //! - `watch`: the event history, and the watchers of an event.
 //! - `mvcc`: the second keyspace, that of the v3 API.
 //! - `audit`: the history of changes with their callers, and atomic changes of prefixes.
@@ -80,8 +80,7 @@ use watch::history::History;
 
 /// The replicated state of the cluster, and counters.
 ///
-/// A clone is cheap, independent of the size, and does not see later changes; only the counters of reads are shared by
-/// all clones.
+/// Cloning takes constant time, and a clone does not see later changes. Only the read counters are shared between clones.
 #[derive(Clone)]
 pub struct Store {
     version: ClusterVersion,
@@ -104,7 +103,7 @@ pub struct Store {
     audit: audit::AuditLog,
 }
 
-/// The size of a store.
+/// The item counts and byte sizes of a store's keys and event history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
     /// The number of keys and directories.
@@ -144,7 +143,6 @@ impl Store {
         }
     }
 
-    /// Returns the cluster version.
     pub(crate) fn version(&self) -> ClusterVersion {
         self.version
     }
@@ -159,18 +157,19 @@ impl Store {
         self.clock
     }
 
-    /// Returns the wall-clock time when the cluster's clock read zero, as far as the leader knew. It converts deadlines for
-    /// clients, the same way on every member.
+    /// Returns the leader's estimate of the wall time at which the cluster's clock read zero. Members use it to convert
+    /// deadlines to wall time, so that they all report the same expiration to clients.
     pub fn wall_clock_zero(&self) -> WallTime {
         self.wall_clock_zero
     }
 
-    /// Returns the next deadline of a key or directory; a [`Command::Expire`] with that stamp or a later one removes it.
+    /// Returns the earliest deadline of any key or directory. A [`Command::Expire`] stamped at or after it removes that
+    /// node.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         self.tree.next_deadline().map(|&(deadline, _)| deadline)
     }
 
-    /// Returns the next deadline after `time`.
+    /// Returns the earliest time after `time` at which a key or directory expires.
     pub fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
         self.tree.next_deadline_after(time)
     }
@@ -218,8 +217,8 @@ impl Store {
         self.alarms.iter()
     }
 
-    /// Recomputes the access hash from the rules, the v3 ranges and the count of withdrawn keys. Enrolments are left out,
-    /// because they change no existing caller's rights.
+    /// Recomputes the access hash from the access rules, the v3 permissions, and the number of times that a host has lost
+    /// its rights. New enrolments are left out, because they change no existing caller's rights.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
@@ -230,7 +229,7 @@ impl Store {
         }
     }
 
-    /// Returns the alarm because of which commands that [need space](Command::needs_space) are refused, if there is one.
+    /// Returns the alarm, if any, that currently blocks commands that [need space](Command::needs_space).
     pub fn write_stop(&self) -> Option<Alarm> {
         self.alarms.stops_writes(self.members.entries().count())
     }
@@ -257,7 +256,7 @@ impl Store {
         keys.filter(|path| !reserved::is_internal(path)).count() + self.keyspace().count()
     }
 
-    /// Returns whether clients have left a key, a lease, a user or a role, or have enabled access control.
+    /// Returns whether the store has any client key, lease, user or role, or has access control enabled.
     pub(crate) fn is_used(&self) -> bool {
         let access = self.access();
         self.client_keys() > 0
@@ -290,7 +289,7 @@ impl Store {
         found.map(|node| FoundNode::new(path, node, self.tree.nodes()))
     }
 
-    /// Returns the node at a key, without counting a read.
+    /// Returns the node at `key`, without incrementing the read counters.
     pub(crate) fn peek(&self, key: &str) -> Option<FoundNode> {
         let path = Path::parse(key).ok()?;
         Some(FoundNode::new(
@@ -300,12 +299,11 @@ impl Store {
         ))
     }
 
-    /// Returns whether a member has this name.
     pub(crate) fn has_member_named(&self, name: &str) -> bool {
         self.members().any(|member| member.name == name)
     }
 
-    /// Returns whether there is a node at `path`, without counting a read.
+    /// Returns whether there is a node at `path`, without incrementing the read counters.
     pub(crate) fn contains(&self, path: &Path) -> bool {
         self.tree.get(path).is_some()
     }
@@ -317,14 +315,15 @@ impl Store {
             .is_some_and(tree::node::Node::is_directory)
     }
 
-    /// Returns a counter of the v2 events. Unlike the index, it leaves out renewals, and differs between members.
+    /// Returns a count of the v2 events. Unlike the store index, it ignores TTL refreshes and can differ between members.
     pub(crate) fn event_counter(&self) -> u64 {
         self.history.pushed
     }
 
-    /// Returns the past events that match `interest`, from index `since`. If there are more than `limit`, or more than
-    /// [`history::SCAN_MAX`] events would have to be examined, the response contains the index to continue from. It is empty
-    /// for an index in the future.
+    /// Returns the past events that match `interest`, starting at index `since`. The result is empty for a future index.
+    ///
+    /// The search stops after `limit` matches, or after examining [`history::SCAN_MAX`] events. If it stops early, the
+    /// result contains the index to continue from.
     ///
     /// # Errors
     ///

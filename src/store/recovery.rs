@@ -1,6 +1,7 @@
-//! The index and revision at which a store continues after a restore or recovery. Clients may have seen numbers above the
-//! stored ones, even from an earlier recovery of the same data. Only the wall clock distinguishes two such recoveries, so
-//! both numbers are derived from it.
+//! The index and revision at which a store continues after a restore or recovery.
+//!
+//! Both must exceed every number that clients have seen, including numbers issued after an earlier recovery of the same
+//! data. The data has no trace of such a recovery, so both numbers are derived from the wall clock.
 
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
@@ -11,7 +12,7 @@ const SKIPPED: u64 = 1_000_000_000;
 /// The earliest plausible wall clock, in microseconds: September 2001.
 const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
-/// The first revision that Lua's JSON encoder rounds: it writes 14 digits.
+/// The lowest revision that Lua clients may round, because their JSON encoder writes only 14 significant digits.
 const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 
 /// The epoch for deriving revisions from wall time: the start of 2025, in Unix nanoseconds.
@@ -42,9 +43,10 @@ impl Store {
 
     /// Advances the index and the revision to values derived from `now`, and clears the history.
     ///
-    /// The index becomes `now` in microseconds, which no write rate outruns and which is exact as a JSON number. Returns
-    /// false if the clock is unusable; the index then rises by [`SKIPPED`]. Hosts in rollouts count as changing until they
-    /// report again.
+    /// The index becomes `now` in microseconds. That number grows faster than writes can advance the index, and is still
+    /// exact as a JSON number. If the clock is unusable, adds [`SKIPPED`] to the index instead and returns false.
+    ///
+    /// Hosts in rollouts are assumed to be applying a change until they report their state again.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
@@ -72,18 +74,19 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns how many change IDs may have been used before this data was recovered below cluster version 5. The count is
-    /// derived from the index, which encodes the time of that recovery.
+    /// Returns an upper bound on the change IDs that the old cluster used, if this data was recovered below cluster
+    /// version 5 and so has no audit log. The bound is derived from the store index, which the recovery set to the wall
+    /// time.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
 
-    /// Returns the time of the last entry, in nanoseconds since 1970.
+    /// Returns the wall time of the last applied log entry, in Unix nanoseconds.
     pub(super) fn read_wall_clock(&self) -> u64 {
         (self.wall_clock_zero.as_nanos()).saturating_add(self.clock.as_nanos())
     }
 
-    /// Adds `count` to the revision, and compacts there.
+    /// Adds `count` to the revision, and compacts the keyspace at the new revision.
     ///
     /// # Errors
     ///
@@ -108,14 +111,15 @@ impl Store {
     }
 }
 
-/// Returns the revision at which to continue after a recovery of data at revision `current`. `written` is the time of its
-/// last write; times are in Unix nanoseconds.
+/// Returns the revision at which to continue after recovering data whose revision is `current`. `written` is the time of the
+/// data's last write. Times are in Unix nanoseconds.
 fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let read_clock = |time: u64| time.saturating_sub(REVISION_EPOCH) / REVISION_NANOS;
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // Use microseconds, because such a high revision may come from an older release that did so.
+        // Use microseconds, because such a high revision may come from an older release that set it to the time in
+        // microseconds.
         (now / 1000, u64::MAX)
     };
 
@@ -123,7 +127,8 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // Add the elapsed time too, so that data that is ahead of the clock keeps its lead.
+        // The revision is already ahead of the clock. Add an amount for the time since the last write, so that a later
+        // recovery of the same data gets a higher revision.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

@@ -1,4 +1,4 @@
-//! The meaning of `${host}` in the roles of this store.
+//! Resolution and validation of the `${host}` variable in the permissions of roles.
 
 use super::Store;
 use crate::access::ranges::KeyRange;
@@ -6,13 +6,14 @@ use crate::access::{Permissions, Principal, Refusal, Subject, host_variable};
 use crate::cluster::ClusterVersion;
 
 impl Store {
-    /// Returns `caller` with the name that `${host}` stands for.
+    /// Pairs `caller` with the host name that `${host}` expands to in its permissions.
     pub(crate) fn subject<'a>(&'a self, caller: &'a Principal) -> Subject<'a> {
         let host = self.find_host_name(caller);
         Subject { caller, host }
     }
 
-    /// Returns the name that `${host}` stands for. A user has none, even with the name of a host.
+    /// Returns the name that `${host}` expands to if `caller` is an enrolled host. Returns `None` for a user, even one
+    /// that is named like a host.
     pub(super) fn find_host_name(&self, caller: &Principal) -> Option<&str> {
         let Principal::Host(host) = caller else {
             return None;
@@ -21,7 +22,7 @@ impl Store {
         (self.version >= ClusterVersion::V5).then_some(name)
     }
 
-    /// Checks that any `${host}` in a range is unambiguous, and supported at this cluster version.
+    /// Checks that any `${host}` in a key range is unambiguous, and that the current cluster version supports the variable.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), Refusal> {
         if !range.mentions_host() {
             Ok(())
@@ -34,7 +35,7 @@ impl Store {
         }
     }
 
-    /// Checks paths as [`Store::check_range`] does.
+    /// Checks the use of `${host}` in each v2 path pattern, as [`Store::check_range`] does for a key range.
     pub(crate) fn check_paths(&self, paths: &Permissions) -> Result<(), Refusal> {
         (paths.patterns()).try_for_each(|pattern| self.check_range(&KeyRange::of_pattern(pattern)))
     }

@@ -14,7 +14,7 @@ pub struct ClusterTime(u64);
 pub struct WallTime(u64);
 
 impl WallTime {
-    /// Creates the reading this many nanoseconds after the epoch.
+    /// Creates a timestamp from nanoseconds since the Unix epoch.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
@@ -29,7 +29,7 @@ impl ClusterTime {
     /// The time at which the cluster was founded.
     pub const ZERO: Self = Self(0);
 
-    /// Creates the reading this many nanoseconds after the cluster was founded.
+    /// Creates a timestamp from nanoseconds since the cluster was founded.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
@@ -47,7 +47,7 @@ impl ClusterTime {
         )
     }
 
-    /// Returns the duration since `earlier`; zero if this is before it.
+    /// Returns the duration since `earlier`, or zero if `self` precedes `earlier`.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

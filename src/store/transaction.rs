@@ -1,4 +1,4 @@
-//! Transactions: several operations in one step, chosen by comparisons.
+//! V2 transactions: comparisons select one of two lists of operations, which is applied atomically.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +13,18 @@ pub const OPERATIONS_MAX: usize = 128;
 /// Operations that are all applied in one step, or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
-    /// The conditions for `then`.
+    /// The comparisons that must all hold for the `then` branch to run.
     pub compare: Vec<Comparison>,
-    /// The operations if all comparisons hold.
+    /// The operations to run if all comparisons hold.
     pub then: Vec<Operation>,
-    /// The operations if any comparison fails.
+    /// The operations to run if any comparison fails.
     pub otherwise: Vec<Operation>,
 }
 
 /// A condition on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
-    /// The key to test.
+    /// The key to test. It need not exist.
     pub path: Path,
     /// The predicate that the key must satisfy.
     pub test: Test,
@@ -41,12 +41,12 @@ pub enum Test {
     Exists(bool),
 }
 
-/// An operation of a transaction.
+/// A read or write in a branch of a transaction. If it fails, the whole transaction has no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Read a key. A directory is returned without its children.
     Get(Path),
-    /// Create or replace, as [`Command::Set`](super::Command::Set).
+    /// Create a node or replace a file, as [`Command::Set`](super::Command::Set) does.
     Set {
         /// The key to create or replace.
         path: Path,
@@ -55,18 +55,18 @@ pub enum Operation {
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
-    /// Create, and fail if it exists.
+    /// Create a node, and fail if its key exists.
     Create {
-        /// The key to create.
+        /// The key to create. Missing parent directories are created too.
         path: Path,
         /// The new node's content: a value or a directory.
         content: Content,
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
-    /// Remove a file, or a directory if that is allowed.
+    /// Remove a file. Removing a directory requires `directory` or `recursive`.
     Delete {
-        /// The key to remove.
+        /// The key to remove. The transaction fails if the key does not exist.
         path: Path,
         /// Whether an empty directory may be removed.
         directory: bool,
@@ -75,7 +75,7 @@ pub enum Operation {
     },
 }
 
-/// The results of a transaction.
+/// The response to a transaction: which branch ran, and what its operations returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionResult {
     /// Whether all comparisons held.
@@ -91,7 +91,7 @@ pub struct TransactionResult {
 pub enum Outcome {
     /// The event of a single change.
     Event(Arc<Event>),
-    /// The results of a transaction.
+    /// One event for each operation in the transaction branch that ran.
     Transaction(Arc<TransactionResult>),
 }
 

@@ -37,16 +37,16 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // Skip paths that are already in place. Release 0.2.0 changed only paths, so a repeated change must still add the
-        // ranges.
+        // If the role's v2 paths already reflect the change, update only its v3 ranges. Release 0.2.0 changed only the
+        // paths, so repeating a change that was made under that release must still add the ranges.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
         Ok(created)
     }
 
-    /// Returns the role and the v3 range changes that mirror a change of its v2 paths, if any. Paths are mirrored only with
-    /// managed TLS.
+    /// If `change` alters a role's v2 paths, returns the role's name and the equivalent changes to its v3 key ranges.
+    /// Paths are mirrored to v3 only with managed TLS.
     pub(crate) fn find_range_changes<'a>(
         &self,
         change: &'a Change,

@@ -1,4 +1,4 @@
-//! Alarms of members.
+//! Raising and clearing the alarms of members, and refusing the writes that an alarm blocks.
 
 use super::super::{Action, Alarm, AlarmChange, Code, Command, Error, Event, Path, Store};
 use crate::cluster::ClusterVersion;
@@ -13,7 +13,7 @@ impl Store {
         self.answer_without_change(Action::Update)
     }
 
-    /// Returns the reason of an alarm, with the command that frees old v3 versions if there are any.
+    /// Describes an alarm for users. For a quota alarm, also suggests a compaction if there are old v3 versions to free.
     pub(crate) fn explain_alarm(&self, alarm: Alarm) -> String {
         let total = self.size().bytes;
         let keyspace = self.keyspace();
@@ -21,7 +21,7 @@ impl Store {
             return alarm.reason().to_owned();
         }
 
-        // Give the share of the store's size, because the quota is a per-member setting that the store does not know.
+        // Give the percentage relative to the store's size. The quota is a per-member setting that the store does not know.
         format!(
             "{}, and {} % of it are old v3 versions: run 'etcdctl v3 compact {}', and delete keys if that is not enough",
             alarm.reason(),
@@ -36,7 +36,7 @@ impl Store {
             return Ok(());
         };
 
-        // From version 2 on, exempt a write that does not grow the tree from the quota alarm, but not from other alarms.
+        // From cluster version 2 on, the quota alarm allows a write that does not grow the tree. Other alarms still apply.
         if alarm == Alarm::Quota && self.version >= ClusterVersion::V2 && !self.would_grow(command)
         {
             match self.write_stop_ignoring(|alarm| alarm == Alarm::Quota) {
@@ -59,8 +59,8 @@ impl Store {
             .stops_writes(self.members.entries().count())
     }
 
-    /// Returns whether the command would enlarge the tree. Running it on a clone covers every condition and transaction
-    /// branch.
+    /// Returns whether the command would enlarge the tree. It does a dry run on a clone of the store, so that conditions and
+    /// transaction branches are taken into account.
     fn would_grow(&self, command: &Command) -> bool {
         let mut trial = self.clone();
         trial.execute(command, &mut Vec::new()).is_ok() && trial.tree.bytes() > self.tree.bytes()

@@ -1,4 +1,4 @@
-//! The renewal of several announced keys of both keyspaces in one entry, from cluster version 6 on.
+//! Batched renewal of announced service keys, from cluster version 6 on. One log entry can renew both v2 and v3 keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use crate::store::{
 };
 
 impl Store {
-    /// Renews each key whose conditions hold, whatever happens to the others.
+    /// Renews each key independently, so that a refused renewal does not affect the rest of the batch.
     ///
-    /// The outcome has one result for each key. A renewed key has [`Action::CompareAndSwap`], and any other [`Action::Get`].
+    /// The outcome has one event per key. Its action is [`Action::CompareAndSwap`] if the key was renewed, and
+    /// [`Action::Get`] otherwise.
     pub(super) fn apply_key_renewals(
         &mut self,
         command: &KeyRenewals,
@@ -53,7 +54,7 @@ impl Store {
         let path = Path::parse(&renewal.key).ok()?;
         let node = self.tree.get(&path)?;
 
-        // Leave permanent keys alone, because the history would have to record that they become temporary.
+        // Renew only keys that already have a TTL. Giving a TTL to a permanent key would need a record in the audit log.
         let is_announced = !node.is_directory() && node.deadline.is_some();
         if !is_announced || node.modified != renewal.index || reserved::is_internal(&path) {
             return None;

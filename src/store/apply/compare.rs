@@ -94,7 +94,7 @@ impl Condition {
     }
 }
 
-/// Returns the cause of a mismatch, in the words of etcd 0.4; none if the condition matches.
+/// Describes a failed comparison in the error format of etcd 0.4. Returns `None` if the condition matches.
 fn mismatch(condition: &Condition, value: &[u8], modified: u64) -> Option<String> {
     let values = condition.wanted_value().filter(|wanted| *wanted != value);
     let values = values.map(|wanted| format!("[{} != {}]", lossy(wanted), lossy(value)));

@@ -96,7 +96,8 @@ impl Store {
             })
         };
 
-        // Continue after the last name if it is ahead of the index, as in an imported queue, to keep the order.
+        // If the highest existing name exceeds the store index, as in an imported queue, continue from that name so that
+        // the new key sorts last.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)
@@ -123,8 +124,8 @@ impl Store {
         }
     }
 
-    /// Returns the highest in-order number in `directory`, or `None` if there is none among the last [`NAMES_TRIED`]
-    /// candidates.
+    /// Returns the highest number among the in-order keys of `directory`, if any. The search runs backwards, and gives up
+    /// after [`NAMES_TRIED`] keys.
     fn last_in_order(&self, directory: &Path) -> Option<u64> {
         // Search backwards from ":", which sorts right after the digits.
         let end = directory.child(":").ok()?;

@@ -5,7 +5,7 @@ use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Removes a file, or a directory if that is allowed.
+    /// Removes a file or a directory. `directory` permits removing an empty directory, and `recursive` any directory.
     pub(super) fn delete(
         &mut self,
         path: &Path,

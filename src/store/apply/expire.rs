@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::{Action, Event, Store};
 use crate::store::state::counters::Counter;
 
-/// Maximum number of nodes that one entry removes; the leader proposes another entry while more are due.
+/// Maximum number of expired nodes that one log entry removes. The leader proposes further entries for the rest.
 pub const EXPIRE_MAX: usize = 1000;
 
 impl Store {

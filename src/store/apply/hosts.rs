@@ -112,10 +112,10 @@ impl Store {
         self.update_access_hash();
     }
 
-    /// Grants a role the v3 keys that its patterns match.
+    /// Grants a role the v3 key ranges that correspond to the v2 patterns in `paths`.
     fn grant_as_ranges(&mut self, role: &str, paths: &Permissions) {
         let ranges = (self.v3.grants).follow_paths(role, paths, &Permissions::default());
-        // Ignore the error: it reports too many ranges, and the roles file has stricter limits.
+        // Ignore the error for too many ranges. It cannot occur, because the roles file has stricter limits.
         let _ = self.set_permissions(role, ranges);
     }
 }

@@ -1,4 +1,4 @@
-//! The keys of the members and of the cluster's settings.
+//! Commands that change the members or the cluster's settings, and write the corresponding keys below `/_etcd`.
 
 use std::sync::Arc;
 
@@ -47,8 +47,8 @@ impl Store {
         Ok(event)
     }
 
-    /// Removes a member or its join permit, and its key unless another member has taken it over. Commands of the member that
-    /// are still in flight will not be applied.
+    /// Removes a member or its join permit. Also removes the member's key, unless another member has taken that key over.
+    /// The member's in-flight commands will not be applied.
     pub(super) fn remove_member(
         &mut self,
         id: MemberId,
@@ -97,13 +97,13 @@ impl Store {
         self.answer_without_change(Action::Update)
     }
 
-    /// Writes the cluster's settings.
+    /// Writes the cluster's settings to `/_etcd/config`.
     pub(super) fn put_settings(&mut self, settings: &Bytes) -> Result<Event, Error> {
         let path = Path::parse(CONFIG).map_err(|error| self.bad_name(error))?;
         self.write(&path, settings.clone())
     }
 
-    /// Removes a member's key, if it still belongs to the member.
+    /// Removes a member's key below `/_etcd/machines`, unless another member with the same name has overwritten it.
     fn remove_member_key(&mut self, entry: &Entry) -> Result<Option<Event>, Error> {
         let path = self.member_key(&entry.member.name)?;
         let key = self

@@ -1,4 +1,4 @@
-//! Applying commands: a file for each verb.
+//! Applying commands to the store, with one file per kind of command.
 
 mod access;
 mod alarm;
@@ -33,14 +33,17 @@ use crate::access::Author;
 impl Store {
     /// Applies the next log entry: advances the clock to its timestamp (never backwards), and executes its command.
     ///
-    /// The events for watchers are appended to `events`, in order, and are in the history already. Returns the
-    /// answer to the command. There is none for [`Command::Expire`], [`Command::Tick`] and [`Command::SetWallClock`], for a
-    /// [`Command::RemoveMember`] whose key belongs to another member, and for a command whose id was applied
-    /// before, which has no effect.
+    /// Appends the resulting events in order to the history, and to `events` for delivery to watchers. Returns the
+    /// response to the command, or `None` for:
+    ///
+    /// - [`Command::Expire`], [`Command::Tick`] and [`Command::SetWallClock`];
+    /// - a [`Command::RemoveMember`] whose key belongs to another member;
+    /// - a command that is skipped because its id was already applied.
     ///
     /// # Errors
     ///
-    /// The error of the v2 API, see [`Code`]. Only clock, counters and the set of command ids were changed.
+    /// A v2 API error; see [`Code`]. A failed command still updates the clock, the counters and the set of applied
+    /// command ids.
     pub fn apply(
         &mut self,
         entry: &Stamped,
@@ -65,7 +68,7 @@ impl Store {
         self.apply_command(&entry.command, events)
     }
 
-    /// Returns the error after which a member authorizes and proposes a write again.
+    /// Returns the error that tells the proposing member to authorize the write again and retry it.
     pub(super) fn ask_to_repeat(&self) -> Error {
         Error {
             code: Code::RulesChanged,
@@ -102,8 +105,8 @@ impl Store {
         self.execute(command, events)
     }
 
-    /// Applies an entry of any cluster version, as [`Store::apply`] does. `term` is the entry's. The result of a v3 command is
-    /// dropped; [`Store::apply_v3_entry`] returns it.
+    /// Applies a log entry of any cluster version, as [`Store::apply`] does. `term` is the entry's Raft term. The result
+    /// of a v3 command is discarded; call [`Store::apply_v3_entry`] to get it.
     pub(crate) fn apply_entry(
         &mut self,
         entry: &LogEntry,
@@ -203,14 +206,14 @@ impl Store {
         }
     }
 
-    /// Advances the clock to an entry's stamp. Returns false if its id was applied before.
+    /// Advances the clock to a log entry's timestamp, and marks `id` as applied. Returns false if `id` was already applied.
     pub(super) fn begin_entry(&mut self, stamp: ClusterTime, id: Option<CommandId>) -> bool {
         self.clock = self.clock.max(stamp);
         self.idempotency.expire(self.clock);
         id.is_none_or(|id| self.applied.insert(id))
     }
 
-    /// Returns whether a command with this id counts as applied, so that another entry with it would be skipped.
+    /// Returns whether `id` is marked as applied, in which case a log entry with the same id would be skipped.
     pub(crate) fn has_applied(&self, id: CommandId) -> bool {
         self.applied.contains(id)
     }
@@ -303,7 +306,7 @@ impl Store {
         event
     }
 
-    /// Returns the deadline of a node that gets this time to live now.
+    /// Converts a TTL that starts now to a deadline on the cluster's clock.
     fn deadline(&self, ttl: Option<Duration>) -> Option<ClusterTime> {
         ttl.map(|ttl| self.clock.plus(ttl))
     }

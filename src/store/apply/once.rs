@@ -42,7 +42,7 @@ impl Store {
         }
 
         self.check_receipts(key, fingerprint)?;
-        // Check alarms before the key is recorded, so that the request can be retried when there is space.
+        // Check alarms before recording the idempotency key, so that the request can be retried once there is space.
         self.check_space(command)?;
 
         let result = self.execute(command, events);

@@ -6,8 +6,9 @@ use crate::store::Store;
 use crate::store::state::permits::{Origin, Permits};
 
 impl Store {
-    /// Marks the first store of a cluster as formed from etcd 3's options or data, with a permit for each other member. Call it
-    /// after the founder was added. The cluster [is forming](Store::is_forming) until a majority of the voters has joined.
+    /// Marks a new cluster as formed from etcd 3's options or data, and stores the join permits of the other initial
+    /// members. Call this after adding the founding member. The cluster [is forming](Store::is_forming) until a majority
+    /// of the voters has joined.
     pub(crate) fn mark_as_etcd3(&mut self, permits: impl IntoIterator<Item = Permit>) {
         self.upgrade(ClusterVersion::V4);
         let permits = permits.into_iter().map(|permit| (permit.id, permit));
@@ -39,7 +40,8 @@ impl Store {
         self.permits.origin == Origin::Etcd3Forming
     }
 
-    /// Returns the initial voters that do not vote yet. They count for the quorum that clients need.
+    /// Returns the initial members that are meant to be voters but do not vote yet. They are counted in the cluster's
+    /// size when deciding whether there is a quorum to serve clients.
     pub(crate) fn missing_voters(&self) -> impl Iterator<Item = MemberId> {
         let are_initial = self.is_forming() || self.permits.origin == Origin::Etcd3Incomplete;
         let voters = self
@@ -48,7 +50,7 @@ impl Store {
         voters.map(|permit| permit.id)
     }
 
-    /// Returns the names of the [missing voters](Self::missing_voters), sorted; for one without a name, its peer URL.
+    /// Returns the sorted names of the [missing voters](Self::missing_voters). An unnamed voter is listed by its peer URL.
     pub(crate) fn name_missing_voters(&self) -> Vec<&str> {
         let permits = self.missing_voters().filter_map(|id| self.permit(id));
         let names = permits.filter_map(|permit| {
@@ -61,28 +63,27 @@ impl Store {
         names
     }
 
-    /// Returns the member with this id.
     pub(crate) fn member(&self, id: MemberId) -> Option<&Member> {
         self.members.get(id).map(|entry| &entry.member)
     }
 
-    /// Returns the permit with this id.
+    /// Returns the join permit that was issued for the member `id`, if any.
     pub(crate) fn permit(&self, id: MemberId) -> Option<&Permit> {
         self.permits.by_id.get(&id)
     }
 
-    /// Returns all permits, by id.
+    /// Returns all join permits, ordered by member id.
     pub(crate) fn join_permits(&self) -> impl Iterator<Item = &Permit> {
         self.permits.by_id.values()
     }
 
-    /// Returns the permits whose hosts are not members yet.
+    /// Returns the join permits of hosts that are not members yet.
     pub(crate) fn unused_permits(&self) -> impl Iterator<Item = &Permit> {
         self.join_permits()
             .filter(|permit| self.member(permit.id).is_none())
     }
 
-    /// Returns the members and the unused permits, by id.
+    /// Lists the members together with the hosts that have an unused join permit, ordered by id.
     pub(crate) fn listed_members(&self) -> Vec<ListedMember> {
         let list = |id, name: &str, peer_urls| ListedMember {
             id,

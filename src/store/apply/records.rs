@@ -9,7 +9,7 @@ use crate::fleet::rollout::legacy::{Records, TurnQueue};
 use crate::fleet::rollout::{Change, Overview, Refusal, Verdict};
 use crate::store::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path, Store};
 
-/// The largest number of keys of one directory that are examined for the instances of a service.
+/// Maximum number of keys to examine below a directory when listing the instances of a service.
 const INSTANCES_MAX: usize = 10_000;
 
 impl Store {
@@ -48,7 +48,8 @@ impl Store {
         self.version >= ClusterVersion::V6
     }
 
-    /// Returns the records as they would be after a change, and its verdict. Fails from cluster version 6 on.
+    /// Applies `change` to a copy of the rollout and drain records, and returns the copy and the verdict on the change.
+    /// Always fails from cluster version 6 on.
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
@@ -124,8 +125,8 @@ impl Store {
         })
     }
 
-    /// Stores a coordinator decision if its conditions hold. `term` is the log entry's. The index advances only if the
-    /// decision undoes a change.
+    /// Stores a coordinator decision if its conditions hold. `term` is the Raft term of the log entry. The store index
+    /// advances only if the decision undoes a key change.
     pub(super) fn apply_decision(
         &mut self,
         decision: &FleetDecision,
@@ -140,7 +141,8 @@ impl Store {
             && self.has_coordinator()
             && decision.update.revision == self.records.revision();
 
-        // Undo only after all other conditions have held, because the entry must have both effects or none.
+        // Check all other conditions before the undo, because the undo and the record update must happen together or not
+        // at all.
         if is_current
             && has_announcements
             && decision
@@ -154,8 +156,8 @@ impl Store {
         Err(self.refuse_record_entry())
     }
 
-    /// Applies a change of the rollout and drain records without advancing the index. The result tells only whether it was
-    /// accepted.
+    /// Applies a change of the rollout and drain records without advancing the store index. The result tells only whether
+    /// the change was accepted.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);

@@ -6,11 +6,11 @@ use super::super::transaction::{Comparison, Operation, Test, Transaction, Transa
 use super::super::{Action, Code, Error, Event, Store};
 use crate::store::watch::history;
 
-/// The largest size of the results of a transaction, in bytes; more is refused, and nothing is changed.
+/// Maximum total size of a transaction's results, in bytes. A transaction that exceeds it fails and changes nothing.
 const RESULTS_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum number of nodes that a transaction's recursive deletes may remove. It bounds the cost of a transaction that fails
-/// afterwards, and so can be repeated.
+/// Maximum number of nodes that a transaction's recursive deletes may remove. A failed transaction is rolled back, so
+/// without this limit a client could repeat the same expensive delete indefinitely.
 const REMOVED_MAX: usize = 1_000;
 
 impl Store {

@@ -32,8 +32,8 @@ impl Store {
         updated
     }
 
-    /// Sets a node's TTL and keeps its value, without publishing an event. The response and the counters are those of an
-    /// update, or of a compare-and-swap if there is a condition.
+    /// Sets a node's TTL and keeps its value, without publishing an event. The refresh is reported and counted as an
+    /// update, or as a compare-and-swap if it has a condition.
     pub(super) fn refresh(
         &mut self,
         path: &Path,
@@ -79,7 +79,7 @@ impl Store {
         Ok(node.clone())
     }
 
-    /// Changes the time to live of `node` only.
+    /// Changes the TTL of `node`, and keeps its value.
     fn change_ttl(
         &mut self,
         action: Action,

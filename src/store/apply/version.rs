@@ -4,7 +4,7 @@ use crate::cluster::ClusterVersion;
 use crate::store::{Action, Code, Error, Event, Store, VersionRaise};
 
 impl Store {
-    /// Returns this store at the highest cluster version that this program supports, for a new cluster.
+    /// Upgrades the store of a new cluster to the highest cluster version that this release supports.
     #[must_use]
     pub fn at_latest_version(mut self) -> Self {
         self.upgrade(ClusterVersion::LATEST);
@@ -28,7 +28,7 @@ impl Store {
         Ok(self.answer_without_change(Action::Update))
     }
 
-    /// Converts the state to `version`. A version is never lowered.
+    /// Migrates the store to the cluster version `version`. Never lowers the cluster version.
     pub(in crate::store) fn upgrade(&mut self, version: ClusterVersion) {
         if self.version < ClusterVersion::V2 && version >= ClusterVersion::V2 {
             self.idempotency = self.idempotency.with_receipts();

@@ -9,13 +9,13 @@ use super::walk::Shown;
 use crate::access::{Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path, Step, Walk};
 
-/// The node that a read found: a cheap handle, which is created under the lock and listed after it is released.
+/// A cheap handle to the node that a read found. Create it under the store's lock, and list it after releasing the lock.
 pub struct FoundNode {
     path: Path,
     node: Node,
     /// A snapshot of the tree at the time of the read, if the node is a directory.
     tree: Option<OrdMap<Path, Node>>,
-    /// The keys that a listing shows.
+    /// The filter that selects which keys the listing includes.
     shown: Shown,
 }
 

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-/// Converts bytes to text, with U+FFFD in place of each byte that is not part of a character.
+/// Converts bytes to text, replacing each invalid UTF-8 byte with U+FFFD, as etcd 0.4 does.
 ///
-/// One replacement per byte, as in etcd 0.4; `String::from_utf8_lossy` replaces several bytes by one.
+/// `String::from_utf8_lossy` differs in that it can replace several bytes with a single U+FFFD.
 pub fn lossy(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes) {
         return Cow::Borrowed(text);

@@ -1,4 +1,4 @@
-//! The tree: one flat ordered map, so that a clone is cheap independent of its size.
+//! The v2 key tree. It is stored as one flat copy-on-write ordered map, so cloning it takes constant time.
 
 pub(super) mod content;
 pub(super) mod listing;
@@ -93,7 +93,7 @@ impl Tree {
         }
     }
 
-    /// Returns the direct children of the directory `path`, by name.
+    /// Returns the direct children of the directory `path`, ordered by name.
     pub(super) fn children(&self, path: &Path) -> impl Iterator<Item = (&Path, &Node)> {
         children_after(&self.nodes, path, None)
     }
@@ -106,8 +106,8 @@ impl Tree {
         self.account_for_replaced(&path, before.as_ref(), deadline);
     }
 
-    /// Replaces the node at `path`, if it exists, with the result of `change`. Returns the stored key, whose allocation
-    /// events can share, and the previous node.
+    /// Replaces the node at `path`, if it exists, with the result of `change`. Returns the tree's own copy of the key,
+    /// and the previous node. Events can use that copy to share its allocation.
     ///
     /// # Errors
     ///
@@ -154,7 +154,7 @@ impl Tree {
     ///
     /// # Errors
     ///
-    /// [`Code::NotDirectory`]: one of them is a file; names that file, at `index`. Nothing was created.
+    /// [`Code::NotDirectory`]: an ancestor of `path` is a file. The error reports that file and `index`. Nothing is created.
     pub(super) fn create_parents(&mut self, path: &Path, index: u64) -> Result<(), Error> {
         let Some(parent) = path.parent() else {
             return Ok(());
@@ -177,7 +177,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Removes the node at `path` with all nodes below it. Returns the keys that were below, sorted.
+    /// Removes the node at `path` and all its descendants. Returns the keys of the descendants, sorted.
     pub(super) fn remove(&mut self, path: &Path) -> Box<[Path]> {
         let below = self.below(path);
         for removed in below.iter().chain([path]) {

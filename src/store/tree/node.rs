@@ -3,7 +3,7 @@
 use crate::store::encoding::hash;
 use crate::store::{ClusterTime, Content, NodeView, Path, Value};
 
-/// A file or a directory. It is small, because it is copied when a shared part of the tree changes.
+/// A file or a directory. Keep this struct small: a write to a cloned tree also copies the neighbouring nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
     /// A file's value; none for a directory.
@@ -36,7 +36,6 @@ impl Node {
         Self::new(&Content::Directory, index, None)
     }
 
-    /// Returns whether the node is a directory.
     pub(crate) fn is_directory(&self) -> bool {
         self.value.is_none()
     }
@@ -81,7 +80,7 @@ impl Node {
     }
 }
 
-/// Returns whole seconds from `now` to `deadline`, rounded up; negative after it.
+/// Returns the whole seconds from `now` to `deadline`, rounded up. The result is negative for an overdue deadline.
 fn seconds_left(deadline: ClusterTime, now: ClusterTime) -> i64 {
     let left = deadline.since(now);
     let over = now.since(deadline);

@@ -20,7 +20,7 @@ pub struct Path {
     text: Arc<str>,
 }
 
-/// The reason that a text is not a valid key.
+/// The reason why a string is not a valid key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// Longer than [`PATH_BYTES_MAX`].
@@ -62,8 +62,8 @@ impl Path {
         Self::checked(&clean, count_levels(&clean).unwrap_or_default())
     }
 
-    /// Returns the normalized form of any text: absolute, without `//`, `.` and a trailing slash, and with `..` resolved (not
-    /// above the root). It may be too long for a key.
+    /// Normalizes `text` to an absolute path without `//`, `.` or a trailing slash. `..` is resolved, and stops at the root.
+    /// The result is not validated, so it may be too long for a key.
     pub fn clean(text: &str) -> String {
         let mut parts: Vec<&str> = Vec::new();
         for part in text.split('/') {
@@ -104,7 +104,7 @@ impl Path {
         Self::checked(&text, self.depth() + 1)
     }
 
-    /// Returns the directory of this key; none for the root.
+    /// Returns the parent directory, or `None` for the root.
     pub fn parent(&self) -> Option<Self> {
         let depth = self.depth.checked_sub(1)?;
         let end = self.text.rfind('/')?;
@@ -126,7 +126,7 @@ impl Path {
         &self.text[slash.map_or(0, |at| at + 1)..]
     }
 
-    /// Returns the components, from the top; none for the root.
+    /// Returns the path's components from left to right. The root has none.
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
         self.text[1..].split('/').take(self.depth())
     }
@@ -156,13 +156,13 @@ impl Path {
         self.depth > directory.depth && self.below(directory).is_some()
     }
 
-    /// Returns whether this is below `directory`, and it or a directory between them is hidden.
+    /// Returns whether this key is below `directory` and any of its components after `directory` is hidden.
     pub fn is_hidden_from(&self, directory: &Self) -> bool {
         self.below(directory)
             .is_some_and(|rest| rest.contains("/_"))
     }
 
-    /// Returns the directories above this key, from the top and without the root, and then this key.
+    /// Returns `/a`, `/a/b` and `/a/b/c` for the key `/a/b/c`. The root is not included.
     pub fn ancestors_and_self(&self) -> impl Iterator<Item = Self> {
         let ends = self.text.match_indices('/').map(|(at, _)| at).skip(1);
         let whole = (!self.is_root()).then_some(self.text.len());
@@ -182,7 +182,8 @@ impl Path {
         if self.is_root() { "" } else { &self.text }
     }
 
-    /// Returns a lower bound of all keys exactly `levels` levels (at least 1) below this one.
+    /// Returns the lower bound for a range scan of the keys exactly `levels` levels below this key. `levels` must be at
+    /// least 1.
     pub(crate) fn lower_bound_below(&self, levels: u16) -> Self {
         Self {
             depth: self.depth.saturating_add(levels),
@@ -221,7 +222,7 @@ impl fmt::Display for Path {
     }
 }
 
-/// Returns the number of levels of a normalized text; none if it is not normalized.
+/// Counts the components of the path `text`. Returns `None` if the path is not normalized.
 fn count_levels(text: &str) -> Option<usize> {
     match text.strip_prefix('/')? {
         "" => Some(0),

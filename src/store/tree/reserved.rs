@@ -9,8 +9,8 @@ pub const MACHINES: &str = "/_etcd/machines";
 /// The key of the cluster's settings.
 pub const CONFIG: &str = "/_etcd/config";
 
-/// The directory in which members record the calls that wait in, or have left, the queue of a v3 lock. The store does not
-/// protect these keys; members refuse client writes to them before proposing.
+/// The directory in which members record the v3 lock requests that are waiting or have been withdrawn. The store does not
+/// protect these keys. Instead, members refuse client writes to them before they reach the Raft log.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
 /// The parent directory of all reserved keys.
@@ -59,8 +59,8 @@ fn is_at_or_below(text: &str, key: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns whether the cluster itself wrote a key: the root, [`MACHINES`], [`CONFIG`], [`WITHDRAWN`], and the keys between
-/// and below them.
+/// Returns whether a key belongs to the cluster rather than to a client. These keys are the root, `/_etcd`, [`CONFIG`], and
+/// everything at or below [`MACHINES`] or [`WITHDRAWN`].
 pub(crate) fn is_internal(path: &Path) -> bool {
     let text = path.text();
     path.is_root()

@@ -10,7 +10,7 @@ use super::node::Node;
 use crate::access::{Need, Principal, Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path};
 
-/// Number of a directory's nodes that are looked up at once.
+/// Number of a directory's children that are fetched from the tree in one batch.
 const BATCH: usize = 256;
 
 /// The filter of a listing. An excluded directory also hides everything below it.
@@ -20,11 +20,11 @@ pub(crate) struct Shown {
     pub(crate) hidden: bool,
     /// The access rules and the caller, if only keys that the caller may read are included.
     pub(crate) caller: Option<(Arc<Rules>, Principal)>,
-    /// The name that `${host}` stands for.
+    /// The host name that `${host}` expands to in the caller's permissions.
     pub(crate) host: Option<Box<str>>,
 }
 
-/// One step of a listing. The nodes below a node come between its beginning and its end.
+/// One step of a depth-first listing. A node's descendants come between its `Begin` and `End` steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// The start of a node, before its children.
@@ -50,7 +50,7 @@ pub enum Step {
 /// The place of a node in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The node that was read.
+    /// The requested node, which is the root of the listing.
     Top,
     /// The first listed child of a directory.
     First,
@@ -79,14 +79,15 @@ struct OpenNode {
     has_more: bool,
     /// The last fetched child, after which the next batch starts.
     last: Option<Path>,
-    /// The nodes that were looked up and are not listed yet.
+    /// The children in the current batch that have not been emitted yet.
     next: IntoIter<(Path, Node)>,
     /// Whether any child has been listed.
     has_nodes: bool,
 }
 
 impl Walk {
-    /// Creates the listing of `node` at `path` in `tree`, with all levels below it if `recursive`, at the time `now`.
+    /// Starts a listing of `node`, which is at `path` in `tree`. Includes all descendants if `recursive`. TTLs are
+    /// computed for the time `now`.
     pub(crate) fn new(
         (path, node): (Path, Node),
         tree: OrdMap<Path, Node>,

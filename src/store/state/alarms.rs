@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::cluster::MemberId;
 
-/// A fault of a member. All members know it, so that they agree whether writes are refused.
+/// A fault of a member. Alarms are replicated, so that all members agree on whether to refuse writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Alarm {
@@ -17,7 +17,7 @@ pub enum Alarm {
 }
 
 impl Alarm {
-    /// All alarms.
+    /// Every kind of alarm, ordered by the number that encodes it in the log.
     pub const ALL: [Self; 3] = [Self::Quota, Self::DiskFull, Self::Corrupt];
 
     /// Returns etcd's name for the alarm.
@@ -42,7 +42,7 @@ impl Alarm {
         self as u8
     }
 
-    /// Returns the alarm with this number.
+    /// Decodes an alarm from its number in the log. Returns `None` for an unknown number.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|alarm| alarm.number() == number)
     }
@@ -79,7 +79,7 @@ impl Alarms {
         self.0.retain(|(other, _)| *other != member);
     }
 
-    /// Returns the alarms that are not ignored.
+    /// Returns a copy without the alarms that satisfy `is_ignored`.
     pub(crate) fn without(&self, is_ignored: impl Fn(Alarm) -> bool) -> Self {
         Self(
             self.iter()
@@ -93,8 +93,8 @@ impl Alarms {
         self.0.iter().copied()
     }
 
-    /// Returns the alarm that stops writes in a cluster of `members` members. A quota alarm always does. Other alarms do only
-    /// if no majority is healthy, so one full disk of three stops nothing.
+    /// Returns the alarm that stops writes in a cluster of `members` members. A quota alarm always stops writes. Other
+    /// alarms stop them only if the healthy members are no longer a majority, so three members tolerate one full disk.
     pub(crate) fn stops_writes(&self, members: usize) -> Option<Alarm> {
         let (_, first) = self.0.first()?;
         if let Some((_, quota)) = self.0.iter().find(|(_, alarm)| *alarm == Alarm::Quota) {

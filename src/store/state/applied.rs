@@ -9,8 +9,8 @@ use crate::store::CommandId;
 /// late command from the gap between them is dropped.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
-/// Maximum number of members, including removed ones. If there are more, the removed member with the lowest id
-/// is forgotten, or the member with the lowest id if none was removed.
+/// Maximum number of members whose applied commands are tracked, including removed members. Beyond it, the member with the
+/// lowest id is evicted. Removed members are evicted before current ones.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 
 /// The sequence numbers of each member's applied commands, stored as ranges.
@@ -29,7 +29,7 @@ impl Applied {
             return insert(runs, id.sequence);
         }
 
-        // Start with the unused number 0, because every member's ranges must begin there.
+        // Mark the unused sequence number 0 as applied, because `restore` requires each member's first range to start at 0.
         let mut runs = Runs::unit(0, 0);
         let new = insert(&mut runs, id.sequence);
         self.remember(id.member, runs);
@@ -126,7 +126,7 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
     true
 }
 
-/// Returns whether all numbers count as applied.
+/// Returns whether `runs` covers every sequence number, which marks a removed member.
 fn is_all(runs: &Runs) -> bool {
     runs.get(&0) == Some(&u64::MAX)
 }

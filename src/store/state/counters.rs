@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The counters of writes, with their names in the API.
+/// The write counters, named as in `/v2/stats/store`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counter {
     SetsSuccess,
@@ -21,11 +21,11 @@ pub(crate) enum Counter {
     ExpireCount,
 }
 
-/// The number of counters of writes.
+/// The number of `Counter` variants.
 pub(crate) const COUNTERS: usize = Counter::ExpireCount as usize + 1;
 
-/// The counters of a store. Those of writes are the same on every member, and part of the image. Those of reads count
-/// what this member read since it started; all clones share them.
+/// The operation counters of a store. The write counters are the same on every member, and are saved in snapshots. The read
+/// counters cover only this member since it started, and are shared by all clones of the store.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counters {
     writes: Arc<[u64; COUNTERS]>,
@@ -41,33 +41,33 @@ struct Reads {
 /// The counters at one moment, in the order of `/v2/stats/store`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Reads that succeeded.
+    /// Successful reads on this member since it started.
     pub gets_success: u64,
-    /// Reads that failed.
+    /// Failed reads on this member since it started.
     pub gets_fail: u64,
     /// Unconditional writes that succeeded.
     pub sets_success: u64,
     /// Unconditional writes that failed, and creations below a file, as in etcd 0.4.
     pub sets_fail: u64,
-    /// Deletions that succeeded.
+    /// Unconditional deletions that succeeded. A recursive deletion counts once.
     pub delete_success: u64,
-    /// Deletions that failed.
+    /// Unconditional deletions that failed, except for attempts to delete the root.
     pub delete_fail: u64,
-    /// Updates that succeeded.
+    /// Successful writes with `prevExist=true`, and successful unconditional TTL refreshes.
     pub update_success: u64,
-    /// Updates that failed.
+    /// Failed writes with `prevExist=true`, and failed unconditional TTL refreshes.
     pub update_fail: u64,
-    /// Creations that succeeded, in order or not.
+    /// Successful creations, with either `prevExist=false` or `POST`.
     pub create_success: u64,
-    /// Creations that failed.
+    /// Failed creations, with either `prevExist=false` or `POST`.
     pub create_fail: u64,
-    /// Swaps that succeeded.
+    /// Successful writes and TTL refreshes with `prevValue` or `prevIndex`.
     pub compare_and_swap_success: u64,
-    /// Swaps that failed, and conditional deletions of a directory, as in etcd 0.4.
+    /// Failed compare-and-swap operations. As in etcd 0.4, a compare-and-delete of a directory also counts here.
     pub compare_and_swap_fail: u64,
-    /// Conditional deletions that succeeded.
+    /// Successful deletions with `prevValue` or `prevIndex`.
     pub compare_and_delete_success: u64,
-    /// Conditional deletions that failed.
+    /// Failed deletions with `prevValue` or `prevIndex`, except for attempts to delete a directory.
     pub compare_and_delete_fail: u64,
     /// Keys and directories that expired.
     pub expire_count: u64,
@@ -112,12 +112,10 @@ impl Counters {
         &self.writes
     }
 
-    /// Sets the counters of writes.
     pub(crate) fn set_writes(&mut self, writes: [u64; COUNTERS]) {
         self.writes = Arc::new(writes);
     }
 
-    /// Returns the current counts.
     pub(crate) fn counts(&self) -> Counts {
         let [
             sets_success,

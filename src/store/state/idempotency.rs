@@ -1,4 +1,4 @@
-//! The state behind idempotency keys: a cache of responses and, from cluster version 2, their receipts.
+//! The state behind idempotency keys: a cache of responses and, from cluster version 2 on, a receipt for each used key.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ const V1_RESPONSES_MAX: usize = 10_000;
 /// Maximum bytes of cached responses at cluster version 1.
 const V1_BYTES_MAX: usize = 64 << 20;
 
-/// Size above which a response goes to the second queue, where it cannot evict ordinary ones.
+/// Size above which a response is cached in a separate queue, so that large responses cannot evict ordinary ones.
 const LARGE_BYTES: usize = 4 << 10;
 
 /// Maximum bytes in the queues of ordinary and of large responses, from cluster version 2 on.
 const QUEUE_BYTES_MAX: [usize; 2] = [16 << 20, 48 << 20];
 
-/// The size of a response besides its events, in bytes.
+/// The fixed overhead of a cached request in bytes, counted in addition to its key and its response.
 const REQUEST_BYTES: usize = 256;
 
 /// An applied request with an idempotency key, and its response.
@@ -42,7 +42,7 @@ pub(crate) struct AnsweredRequest {
 pub(crate) struct IdempotencyCache {
     /// The queue of ordinary responses, and the queue of large responses.
     queues: [Responses; 2],
-    /// The records of used keys, which outlive evicted responses. `None` at cluster version 1.
+    /// The idempotency keys that were used, remembered even after their responses are evicted. `None` at cluster version 1.
     pub(crate) receipts: Option<Receipts>,
 }
 
@@ -78,7 +78,7 @@ impl IdempotencyCache {
             .map(Arc::as_ref)
     }
 
-    /// Records the newest request, whose key is new.
+    /// Caches a request that was just applied, and adds its receipt. Its idempotency key must not be in the cache yet.
     pub(crate) fn record(&mut self, request: AnsweredRequest, hash: u64) {
         if let Some(receipts) = &mut self.receipts {
             receipts.push(Receipt {
@@ -91,13 +91,15 @@ impl IdempotencyCache {
         self.cache(request, hash);
     }
 
-    /// Returns whether `request` may be cached next: its key is new, and its queue has no newer one.
+    /// Returns whether `request` may be appended to the cache. Its key must be new, and its queue must have no later
+    /// request.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
     }
 
-    /// Caches a response, and evicts the oldest of its queue. The newest is always kept.
+    /// Caches a response, and evicts the oldest responses while its queue is over the limit. The new response is always
+    /// kept.
     pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
         let number = self.queue_of(&request);
         let (count_max, bytes_max) = match self.receipts {
@@ -112,7 +114,7 @@ impl IdempotencyCache {
         }
     }
 
-    /// Forgets the requests that are too old at `now`.
+    /// Removes the requests that are older than `AGE_MAX` at the time `now`.
     pub(crate) fn expire(&mut self, now: ClusterTime) {
         let is_old = |(request, _): &(Arc<AnsweredRequest>, u64)| now.since(request.time) > AGE_MAX;
         for queue in &mut self.queues {

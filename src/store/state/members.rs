@@ -4,7 +4,7 @@ use imbl::OrdMap;
 
 use crate::cluster::{Member, MemberId};
 
-/// The members and their keys in the tree.
+/// The table of the cluster's members, indexed by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
     by_id: OrdMap<MemberId, Entry>,
@@ -12,8 +12,8 @@ pub(crate) struct Members {
     client_urls: OrdMap<MemberId, Vec<String>>,
 }
 
-/// A member, and the index at which its key was written; the key belongs to this member as long as it has that
-/// index.
+/// A member, and the store index at which its key below `/_etcd/machines` was written. If the key has a different index,
+/// another member with the same name has taken it over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) member: Member,
@@ -21,12 +21,11 @@ pub(crate) struct Entry {
 }
 
 impl Members {
-    /// Returns the member with this id.
     pub(crate) fn get(&self, id: MemberId) -> Option<&Entry> {
         self.by_id.get(&id)
     }
 
-    /// Returns all members, by id.
+    /// Returns all members, ordered by id.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_id.values()
     }

@@ -1,4 +1,4 @@
-//! Replicated state beside the tree.
+//! Replicated state that is kept outside the key tree.
 
 pub(super) mod alarms;
 pub(super) mod applied;

@@ -15,13 +15,13 @@ pub(crate) enum Origin {
     Etcd3Forming,
     /// Formed from etcd 3's options or data.
     Etcd3,
-    /// Formed from etcd 3's options or data by a majority of the initial voters. Every remaining voter permit belongs to an
-    /// initial voter.
+    /// Formed from etcd 3's options or data by a majority of the initial voters, while the rest had yet to join. In this
+    /// state, every join permit for a voter belongs to one of those missing voters.
     Etcd3Incomplete,
 }
 
 impl Origin {
-    /// All origins, in the order of their numbers.
+    /// All variants, indexed by their discriminants.
     pub(crate) const ALL: [Self; 4] = [
         Self::Native,
         Self::Etcd3Forming,
@@ -36,7 +36,7 @@ pub(crate) struct Permits {
     pub(crate) origin: Origin,
     /// The permits of hosts that have not joined, or have not caught up.
     pub(crate) by_id: OrdMap<MemberId, Permit>,
-    /// The learners that have caught up, and that only an operator promotes.
+    /// The learners that have caught up and are waiting for an operator to promote them.
     pub(crate) held: OrdSet<MemberId>,
 }
 

@@ -1,4 +1,5 @@
-//! Receipts: fixed-size records of the idempotency keys that were applied. Only age removes them.
+//! Receipts: fixed-size records of the idempotency keys that were used. They expire with age, and are never evicted for
+//! space.
 
 use std::time::Duration;
 
@@ -80,7 +81,8 @@ impl Receipts {
             };
 
             self.hash = self.hash.wrapping_sub(oldest.hash());
-            // Remove the key only if it points to this receipt, because it may have been reused since it expired.
+            // Remove the key from `positions` only if it points to this receipt. A newer request may have reused the
+            // expired key.
             if self.positions.get(&oldest.key) == Some(&self.freed) {
                 self.positions.remove(&oldest.key);
             }
@@ -89,7 +91,7 @@ impl Receipts {
         }
     }
 
-    /// Returns whether no further key can be recorded.
+    /// Returns whether the receipt limit is reached, so that no new idempotency key can be recorded.
     pub(crate) fn is_full(&self) -> bool {
         self.by_age.len() >= RECEIPTS_MAX
     }

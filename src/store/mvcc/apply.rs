@@ -45,7 +45,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// As for the same operation in the log; [`Error::PermissionDenied`] for a put or a deletion.
+    /// The errors that `op` would get if it went through the log, and [`Error::PermissionDenied`] if `op` is not read-only.
     pub(crate) fn read_v3_for(&self, caller: &Principal, op: &Op) -> Result<OpResult, Error> {
         if !self.permits(&self.rights(caller)?, op) || !op.is_read_only() {
             return Err(Error::PermissionDenied);
@@ -132,7 +132,8 @@ impl Store {
             removed += self.remove_lease(id).max(1);
         }
 
-        // Sweep before compacting, so that running watches have until the next maintenance step to read past the compaction.
+        // Free the versions of earlier compactions before compacting again. This gives running watches until the next
+        // maintenance step to read the newly compacted changes.
         self.v3.keyspace.sweep();
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;

@@ -73,8 +73,8 @@ impl Store {
             Op::Put(put) => {
                 rights.permits_key(Write, &put.key)
                     && (!put.prev_kv || rights.permits_key(Read, &put.key))
-                    // Check the lease's keys too: by attaching a key, the caller could keep the owner from
-                    // renewing or revoking it.
+                    // Require write access to all keys of the lease. Otherwise the caller could attach a key that the
+                    // lease's owner may not write, and the owner could then neither renew nor revoke the lease.
                     && self.permits_lease(rights, Write, put.lease)
             }
             Op::Delete(delete) => {

@@ -6,7 +6,8 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
-/// Number of changes per block, rounded up to a whole revision. A watch scans about this many before it reaches a block.
+/// Number of changes per block, rounded up to a whole revision. A watch that starts inside a block scans up to about this
+/// many changes linearly to reach the next block.
 const BLOCK_CHANGES: usize = 1024;
 
 /// The blocks of a keyspace's history. `T` holds the sorted changes of one block.
@@ -30,7 +31,8 @@ pub(super) struct Block<T> {
 impl<T> Blocks<T> {
     /// Adds the next revision, which has `count` changes.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
-        // Give a large revision its own block, because a watch can only use a block from its start.
+        // Give a large revision its own block. A watch that starts in the middle of a block cannot search it, and would
+        // have to scan the large revision linearly.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }

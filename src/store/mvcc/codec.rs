@@ -18,7 +18,7 @@ use crate::store::encoding::{self, USUAL_BYTES};
 /// Maximum nesting depth of transactions that the decoder accepts. It exceeds the depth that validation allows.
 const DEPTH_MAX: usize = 130;
 
-/// The first byte of an operation.
+/// The type tags that form the first byte of an encoded operation.
 mod kind {
     pub(super) const RANGE: u8 = 1;
     pub(super) const PUT: u8 = 2;

@@ -9,7 +9,8 @@ use super::{KeyRange, KeyValue, LeaseId, Permission, Range, RangeView, Revision}
 use crate::access::Principal;
 use crate::cluster::MemberId;
 
-/// A logged operation and its caller. It is authorized at apply time, so a lagging member cannot allow it by stale rules.
+/// An operation in the Raft log, with its caller. It is authorized when it is applied, so that a lagging member cannot allow
+/// it under outdated access rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Submission {
     pub(crate) caller: Principal,
@@ -28,7 +29,7 @@ pub(crate) struct Renewals {
 pub enum Operation {
     /// An operation on keys.
     Kv(Op),
-    /// Makes the revisions before this one unreadable.
+    /// Makes all revisions before the given revision unreadable.
     Compact(Revision),
     /// Creates a lease with a TTL in seconds.
     Grant { id: LeaseId, ttl: i64 },
@@ -36,7 +37,7 @@ pub enum Operation {
     Renew(LeaseId),
     /// Removes a lease and its keys.
     Revoke(LeaseId),
-    /// Sets the permission of a role for a range, or removes it.
+    /// Sets or removes a role's permission on a key range.
     SetPermission {
         role: String,
         range: KeyRange,
@@ -68,23 +69,23 @@ pub struct Put {
     pub value: Bytes,
     /// The lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
-    /// Whether the result has the previous version.
+    /// Whether to return the key's previous version.
     pub prev_kv: bool,
-    /// Whether the key, which must exist, keeps its value.
+    /// Whether to keep the key's current value. If set, the key must exist.
     pub ignore_value: bool,
-    /// Whether the key, which must exist, keeps its lease.
+    /// Whether to keep the key's current lease. If set, the key must exist.
     pub ignore_lease: bool,
 }
 
-/// The deletion of a range.
+/// A request to delete all keys in a range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delete {
     pub range: KeyRange,
-    /// Whether the result has the deleted versions.
+    /// Whether to return the deleted keys and their values.
     pub prev_kv: bool,
 }
 
-/// A transaction. All comparisons, nested ones included, see the state before it.
+/// A v3 transaction. All its comparisons, including nested ones, are evaluated before any of its writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
     pub compare: Vec<Compare>,
@@ -100,7 +101,7 @@ pub struct Compare {
     pub operand: Operand,
 }
 
-/// The relation of a key's field to an operand.
+/// The comparison operator of a transaction's condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Relation {

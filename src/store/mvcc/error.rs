@@ -2,7 +2,8 @@
 
 use crate::access::ranges::NoRights;
 
-/// A refused operation, which changed nothing. Clients match the texts that begin with `etcdserver:` exactly.
+/// The reason why a v3 operation was refused. A refused operation changes nothing. Do not reword the messages that begin
+/// with `etcdserver:`, because clients match them exactly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(

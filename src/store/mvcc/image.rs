@@ -1,7 +1,7 @@
 //! The encoding of the v3 state in a snapshot image, and the state's hash.
 //!
-//! The records are the head, the leases, the versions that are older than all changes, and the changes in order. Inserting
-//! the versions in this order gives the same keyspace again.
+//! The image has a header, then the leases, then the key versions that predate the change history, and then the changes in
+//! revision order. Inserting the versions in this order rebuilds the same keyspace.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ const REVISION_MAX: Revision = Revision::MAX / 2;
 
 const OUT_OF_ORDER: Malformed = Malformed("the v3 keyspace is out of order");
 
-/// The first byte of a record.
+/// The type tags that form the first byte of an encoded image record.
 mod kind {
     pub(super) const HEAD: u8 = 1;
     pub(super) const LEASE: u8 = 2;
@@ -31,12 +31,12 @@ mod kind {
     pub(super) const END: u8 = 4;
 }
 
-/// A record of the v3 state.
+/// One record in the v3 part of a snapshot image.
 pub(in crate::store) enum Record<'a> {
     Head(&'a State),
     Lease(LeaseId, Lease),
     Version(&'a KeyValue),
-    /// The hash of the state, which also shows that no record is missing.
+    /// The final record. It holds the hash of the state, so that the decoder can detect missing records.
     End(u64),
 }
 
@@ -182,7 +182,7 @@ impl Record<'_> {
 #[derive(Default)]
 pub(in crate::store) struct Decoder {
     state: State,
-    /// The kind of the last record.
+    /// The type tag of the most recently decoded record.
     last: u8,
     /// The changes decoded so far for the most recent revision.
     changes: Vec<Arc<KeyValue>>,
@@ -190,12 +190,12 @@ pub(in crate::store) struct Decoder {
     pub(in crate::store) tally: Option<Tally>,
 }
 
-/// The number of current keys and of leases in the records so far.
+/// The numbers of live keys and of leases in the image records decoded so far.
 #[derive(Default)]
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that were put at the revision up to which compaction has freed memory.
+    /// The keys that were put at the `swept` revision, which is the revision up to which compaction has freed memory.
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -204,7 +204,8 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // Track the keys of the swept revision by name, because the versions that it replaced are not in the image.
+            // Count the keys of the swept revision with a set. Their earlier versions are not in the image, so the
+            // version number does not tell whether a key has been counted.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

@@ -81,15 +81,17 @@ pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
 #[derive(Clone, Debug)]
 pub struct Keyspace {
     pub(super) revision: Revision,
-    /// The lowest revision that requests may name; -1 before the first compaction, as in etcd.
+    /// The lowest revision that clients may read. As in etcd, it is -1 before the first compaction.
     pub(super) compacted: Revision,
-    /// The revision up to which a compaction has freed memory. Running watches can read on from here.
+    /// The revision up to which compacted versions have been freed. Running watches can still read the changes from this
+    /// revision on.
     pub(super) swept: Revision,
     pub(super) versions: Versions,
     /// The changes of each revision from `swept` on, in the order in which they were made.
     pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
     pub(super) blocks: Blocks<SortedChanges>,
-    /// The last revision of each recent [`MARK_INTERVAL`] that had a change, keyed by the interval's end time.
+    /// The ages of recent revisions, for automatic compaction. Maps the end time of each [`MARK_INTERVAL`] that had a
+    /// change to the last revision in that interval.
     pub(super) marks: OrdMap<ClusterTime, Revision>,
     live_bytes: usize,
     past_bytes: usize,
@@ -157,7 +159,7 @@ impl Versions {
             .or_else(|| self.superseded_at(key, revision))
     }
 
-    /// Returns the version of a key that was current at `revision`, if it no longer is.
+    /// Returns the version of a key that was current at `revision`, but only if it has since been overwritten or deleted.
     fn superseded_at(&self, key: &[u8], revision: Revision) -> Option<&Arc<KeyValue>> {
         let live = self.live.get(key);
         if live.is_some_and(|version| version.mod_revision <= revision) {
@@ -165,7 +167,8 @@ impl Versions {
         }
 
         let past = self.past.get(key)?;
-        // Use a comparison that never reports equality, to find the last of a key's several versions in one revision.
+        // Search for the upper bound, with a comparison that never reports equality. One revision can have several
+        // versions of a key, and the last one counts.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
@@ -200,12 +203,12 @@ impl Keyspace {
         self.compacted
     }
 
-    /// Returns whether a range has a key.
+    /// Returns whether any key currently exists in `range`.
     pub(crate) fn has_keys(&self, range: &KeyRange) -> bool {
         self.versions.current(range).next().is_some()
     }
 
-    /// Lists the keys with a lease among the first `limit` of a range.
+    /// Examines the first `limit` keys in `range`, and returns those that have a lease.
     pub(crate) fn list_leased<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -228,7 +231,7 @@ impl Keyspace {
         self.versions.get_at(key, revision).map(Arc::as_ref)
     }
 
-    /// Returns the revision of a key's last put or deletion up to `limit`, unless a compaction has freed it.
+    /// Returns the revision of a key's last put or deletion at or before `limit`, unless compaction has freed that version.
     pub(in crate::store) fn find_last_change(
         &self,
         key: &[u8],
@@ -240,7 +243,7 @@ impl Keyspace {
             .rfind(|revision| *revision <= limit)
     }
 
-    /// Lists the keys without a lease that begin with `start`, and were put or deleted after a revision.
+    /// Lists the keys with the prefix `start` that were put or deleted after the revision `after`. Skips keys with a lease.
     pub(in crate::store) fn list_unleased_changes(
         &self,
         start: &[u8],
@@ -272,7 +275,7 @@ impl Keyspace {
         self.changes.get(&revision).map_or(&[], Arc::as_ref)
     }
 
-    /// Returns whether the memory of the versions before `revision` is freed.
+    /// Returns whether compaction has finished freeing the old versions before `revision`.
     pub(crate) fn is_swept_to(&self, revision: Revision) -> bool {
         self.swept >= revision
     }
@@ -283,7 +286,7 @@ impl Keyspace {
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
     }
 
-    /// Returns the number of keys.
+    /// Returns the number of keys that exist at the current revision.
     pub(crate) fn count(&self) -> usize {
         self.versions.live.len()
     }
@@ -343,7 +346,7 @@ impl Keyspace {
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
-                // Drop all but the newest of the marks older than `RETENTION`, because compaction uses only the newest.
+                // Keep only one mark older than `RETENTION`, because automatic compaction uses only the newest such mark.
                 while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
                     self.marks = self.marks.without_min().1;
                 }
@@ -353,7 +356,7 @@ impl Keyspace {
         self.marks.insert(end, self.revision);
     }
 
-    /// Records the changes of a revision that follows all recorded ones.
+    /// Appends the changes of `revision` to the history. It must be higher than all recorded revisions.
     pub(super) fn record(&mut self, revision: Revision, changes: Arc<[Arc<KeyValue>]>) {
         self.blocks.add(revision, changes.len());
         self.changes.insert(revision, changes);

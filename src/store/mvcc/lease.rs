@@ -20,7 +20,7 @@ pub(super) const TTL_MAX: i64 = 9_000_000_000;
 /// Bytes that a lease counts towards the quota.
 const LEASE_BYTES: usize = 128;
 
-/// A lease, without its keys.
+/// The TTL and deadline of a lease. Its attached keys are stored in `Leases`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
     /// The granted TTL, in seconds.
@@ -55,7 +55,7 @@ pub(crate) struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
     deadlines: OrdSet<(ClusterTime, LeaseId)>,
     keys: OrdSet<(LeaseId, Bytes)>,
-    /// The term of the last v3 entry.
+    /// The Raft term of the last applied v3 entry, used to detect a new leader.
     pub(super) term: u64,
     /// The sum of the hashes of all leases.
     pub(super) hash: u64,
@@ -77,7 +77,6 @@ impl Leases {
         self.deadlines.iter().map(|(_, id)| *id)
     }
 
-    /// Returns the number of leases.
     pub(crate) fn count(&self) -> usize {
         self.by_id.len()
     }
@@ -137,7 +136,7 @@ impl Leases {
         }
     }
 
-    /// Lets the next leader extend all leases.
+    /// Clears `is_extended` on all leases, so that the next leader restarts every TTL.
     pub(super) fn allow_extensions(&mut self) {
         self.term = 0;
         for (id, mut lease) in self.clone().all() {

@@ -133,7 +133,8 @@ impl Range {
         let wanted = if self.count_only {
             0
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
-            // Collect one extra key to detect `more`. Given a sort target but no order, etcd also sorts only these keys.
+            // Collect one key beyond the limit to detect `more`. If the request has a sort target but no sort order, this
+            // applies the limit before sorting, as etcd does.
             limit.saturating_add(1)
         } else {
             usize::MAX

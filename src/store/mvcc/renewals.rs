@@ -12,7 +12,7 @@ use crate::store::encoding::kind;
 use crate::store::{ClusterTime, CommandId, Store};
 
 impl Renewals {
-    /// Encodes the body of the command.
+    /// Encodes the batch of renewals as the body of a log entry.
     pub(crate) fn encode(&self) -> Bytes {
         let mut body = vec![kind::RENEW_LEASES];
         put_caller(&mut body, &self.caller);
@@ -23,7 +23,7 @@ impl Renewals {
         body.into()
     }
 
-    /// Decodes the body after its first byte.
+    /// Decodes a batch of renewals. `fields` is the log entry's body without its leading type tag.
     pub(in crate::store) fn decode(fields: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(fields);
         let caller = caller(&mut reader)?;
@@ -50,7 +50,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the lease of a key, if the key is unchanged, and the caller may read it and renew the lease.
+    /// Returns the lease attached to `renewal.key`, if `caller` may read the key and renew the lease. Returns `None` if
+    /// the key's `mod_revision` differs from `renewal.index`.
     pub(crate) fn find_renewable_lease(
         &self,
         caller: &Principal,
@@ -67,7 +68,8 @@ impl Store {
         is_renewable.then_some(key.lease)
     }
 
-    /// Renews the lease that a key is attached to. Returns its TTL, or `None` if it was not renewed. `term` is the entry's term.
+    /// Renews the lease that a key is attached to. Returns the lease's TTL, or `None` if it was not renewed. `term` is
+    /// the Raft term of the log entry.
     pub(in crate::store) fn renew_lease_of_key(
         &mut self,
         caller: &Principal,

@@ -1,4 +1,4 @@
-//! Operations on keys: all branches are chosen and checked first, so that nothing fails halfway.
+//! Executing v3 operations on keys. Transaction branches are chosen and checked before any write, so nothing fails halfway.
 
 use std::sync::Arc;
 
@@ -211,7 +211,8 @@ impl Writer<'_> {
         };
         version.mod_revision = mod_revision;
 
-        // Take a kept value or lease from before the transaction, because an earlier operation may have deleted the key.
+        // For `ignore_value` and `ignore_lease`, read the key as it was before the transaction. An earlier operation in
+        // the same transaction may have deleted it.
         let kept = |is_kept: bool| {
             let before = || keyspace.versions.get_at(&put.key, keyspace.revision);
             is_kept.then(before).flatten()

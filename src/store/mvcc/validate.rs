@@ -1,4 +1,4 @@
-//! The checks of a request that need no state.
+//! Stateless validation of v3 requests.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{Error, KeyRange, Op, Put, Txn};
 /// [`total_ops_max`] raises it if the limit per branch allows more.
 const TOTAL_OPS_MAX: usize = 4096;
 
-/// The remaining budget of a transaction, shared by all nesting levels.
+/// The number of operations and comparisons that a transaction may still contain, across all nesting levels.
 struct Budget {
     ops: usize,
     /// Remaining comparisons of key ranges. They are limited because each may scan all keys while the store is locked.
@@ -89,9 +89,10 @@ fn check_txn(txn: &Txn, ops_max: usize, budget: &mut Budget) -> Result<(), Error
     txn.ops().try_for_each(|op| check(op, left, budget))
 }
 
-/// Collects the writes of a branch, and fails if it could put a key that it also puts or deletes elsewhere.
+/// Collects the writes of a transaction branch. Fails if the branch could put a key twice, or both put and delete it.
 ///
-/// As in etcd, this ignores open-ended deletions (clients rely on that), and deletions in a later nested transaction.
+/// As in etcd, the check ignores deletions of open-ended ranges, which clients rely on. It also ignores a conflict between a
+/// put in one nested transaction and a deletion in a later one.
 fn writes_of(branch: &[Op]) -> Result<Writes<'_>, Error> {
     let mut writes = Writes::default();
     for op in branch {

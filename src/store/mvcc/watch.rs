@@ -9,9 +9,9 @@ use super::keyspace::SortedChanges;
 use super::watch_index::{StreamId, WatchId};
 use super::{KeyRange, KeyValue, Keyspace, Revision, WatchIndex};
 
-/// Number of examined changes after which a response ends at the next revision boundary.
+/// Soft limit on the changes examined for one watch response. The response ends at the next revision boundary.
 const SCAN_CHANGES: usize = 1000;
-/// Size of the events after which a response ends at the next revision boundary.
+/// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
 /// The fixed cost of searching a block, counted towards [`SCAN_CHANGES`] in addition to the changes found.
@@ -27,13 +27,13 @@ pub struct WatchSpec {
     pub start: Revision,
     pub no_put: bool,
     pub no_delete: bool,
-    /// Whether events have the previous version.
+    /// Whether each event includes the key's previous version.
     pub prev_kv: bool,
     /// Whether the watch gets periodic progress notifications while it is idle.
     pub progress_notify: bool,
 }
 
-/// The reason why a watch is not created, with etcd's text.
+/// The reason why a watch cannot be created. The messages match etcd's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     #[error("mvcc: watcher range is empty")]
@@ -54,9 +54,9 @@ pub struct WatchEvent {
 /// The next response of a stream.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Events for one watch, in order and never splitting a revision, and the revision that the watch has reached.
+    /// Ordered events for one watch, and the revision that the watch has reached. A revision is never split across notices.
     Events(WatchId, Vec<WatchEvent>, Revision),
-    /// The end of a watch whose next changes were compacted, with the revision of the compaction.
+    /// The watch was cancelled because its unread changes were compacted. Carries the compaction revision.
     Compacted(WatchId, Revision),
     /// A progress notification: all watches have received their events up to this revision, and none beyond it.
     Progress(Revision),
@@ -154,7 +154,8 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Move the pending progress request to the current revision, because an older one would rewind the new watch.
+            // Move the pending progress request to the current revision. If told an older revision, the client could
+            // resume the new watch from before its start.
             self.request_progress(latest);
         }
         Ok(id)
@@ -174,7 +175,7 @@ impl WatchStream {
         true
     }
 
-    /// Asks for a [`Notice::Progress`] at the current revision, after the events up to it.
+    /// Schedules a [`Notice::Progress`] for the current revision. It is sent after all events up to that revision.
     pub fn request_progress(&mut self, latest: &Keyspace) {
         self.progress = Some(latest.revision);
         self.waiting = 0;
@@ -223,7 +224,8 @@ impl WatchStream {
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
 
-        // Prefer a retained snapshot even at the swept revision, whose changes remain but have lost their previous versions.
+        // Read freed changes from a snapshot that was retained before the compaction. Do so for the swept revision too: its
+        // changes are still in `synced`, but the previous versions that `prev_kv` needs are not.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {
@@ -252,7 +254,8 @@ impl WatchStream {
         let idle = self.watches.iter_mut().filter_map(|(id, watch)| {
             let is_idle = !std::mem::take(&mut watch.had_events) && watch.cursor.is_none();
             let has_begun = watch.spec.start <= synced.revision + 1;
-            // Stay silent while a progress request is pending, so as not to overtake its earlier revision.
+            // Skip periodic notifications while a progress request is pending. Its response may carry an older revision,
+            // so the client would see progress go backwards.
             let should_notify = watch.spec.progress_notify && self.progress.is_none();
             (is_idle && has_begun && should_notify).then_some(*id)
         });

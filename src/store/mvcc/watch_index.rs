@@ -11,13 +11,15 @@ use bytes::Bytes;
 use super::{KeyRange, Keyspace, Revision};
 use crate::store::Store;
 
-/// The time for which streams can still read the changes that a compaction frees.
+/// The grace period after a compaction during which watch streams can still read the freed changes.
 const RETAINED_FOR: Duration = Duration::from_secs(5);
 
-/// The time after which a stream whose client has not read a response is stalled. Compacted changes are not retained for it.
+/// The time that a client may leave a response unread before its stream counts as stalled. Compacted changes are not
+/// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The budget of range tests per watch and per change. A batch that exceeds it switches to a binary search of its changes.
+/// Number of key-in-range tests that each watch and each change adds to the budget for matching a batch of changes. Once the
+/// budget is spent, the remaining changes are sorted and binary-searched instead.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -32,9 +34,9 @@ pub struct WatchIndex(Mutex<Index>);
 pub(super) struct Index {
     /// The last revision whose changes have been matched against the watches.
     revision: Revision,
-    /// The watches, by the prefix that all keys of their range share, and by range.
+    /// The watches, grouped first by the common prefix of their key range, and then by the range itself.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, Group>>,
-    /// The number of prefixes of each length.
+    /// The number of prefixes of each length in `by_prefix`. A changed key is looked up only at these lengths.
     lengths: BTreeMap<usize, usize>,
     streams: BTreeMap<StreamId, Marks>,
     next_stream: StreamId,
@@ -49,7 +51,7 @@ pub(super) struct Index {
 
 pub(super) type StreamId = u64;
 
-/// The watches of one range.
+/// The watches that have the same key range.
 #[derive(Default)]
 struct Group {
     watches: BTreeSet<(StreamId, WatchId)>,
@@ -158,7 +160,7 @@ impl Index {
         };
 
         if first < keyspace.swept {
-            // Mark every watch, because a snapshot skipped changes that could affect any of them.
+            // Mark every watch. Installing a snapshot has skipped some changes, so it is unknown which watches they affect.
             let groups = self.by_prefix.values_mut().flat_map(BTreeMap::values_mut);
             groups.for_each(|group| mark(group, first));
             return 0;
@@ -209,7 +211,8 @@ impl Index {
         self.streams.remove(&stream);
     }
 
-    /// Removes and returns the first unseen revision of each marked watch of a stream. Registers `waker` for the next mark.
+    /// Takes a stream's marks: the first unseen revision of each watch that has new changes. Registers `waker` to be
+    /// woken when a watch of the stream is next marked.
     pub(super) fn take(
         &mut self,
         stream: StreamId,
@@ -274,7 +277,7 @@ impl Index {
     }
 }
 
-/// Returns a prefix of all keys in a range.
+/// Returns a prefix that all keys in `range` have in common.
 fn shared_prefix(range: &KeyRange) -> Bytes {
     match range.end_bound() {
         Bound::Included(_) => range.key.clone(),

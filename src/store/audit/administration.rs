@@ -144,7 +144,8 @@ impl Store {
         self.record_action(AdminAction::new("role change", &subject), Some(author), id);
     }
 
-    /// Records that a member has started a new cluster from this data. The record's ID skips past those of the old cluster.
+    /// Records in the audit log that `member` has started a new cluster from recovered data. The record IDs jump ahead,
+    /// so that no ID of the old cluster is reused.
     pub(crate) fn record_recovery(&mut self, action: &'static str, member: &str, now: WallTime) {
         if self.version < ClusterVersion::V5 {
             return;

@@ -56,7 +56,7 @@ impl ChangeHistory for Store {
             return Ok(());
         };
 
-        // Name no key, because the outcome is shown to callers who may read only a part of the change.
+        // Leave key names out of the reason, because it is shown to callers who may not be allowed to read all of the keys.
         let reason = if matches!(
             refusal,
             ChangeRefusal::Unknown(_) | ChangeRefusal::UndoDenied(_)
@@ -72,12 +72,12 @@ impl ChangeHistory for Store {
 }
 
 impl Store {
-    /// Returns the ID of the newest change of keys, or 0 if there is none.
+    /// Returns the ID of the newest audit record that changed keys, or 0 if there is none.
     pub(crate) fn last_key_change_id(&self) -> u64 {
         self.key_queue().next().map_or(0, |(id, _)| *id)
     }
 
-    /// Undoes a change in the name of its author. Returns false, and changes nothing, if that is not possible.
+    /// Undoes a change on behalf of its author. Returns false, and changes nothing, if the undo is refused.
     pub(in crate::store) fn undo_automatically(
         &mut self,
         id: u64,
@@ -106,13 +106,14 @@ impl Store {
             .rev()
     }
 
-    /// Plans the undo of change `id`. Returns its record, and the principal whose permissions it runs with.
+    /// Plans the undo of change `id`. Returns the undo's audit record, and the principal whose permissions the undo uses.
     fn plan_automatic_undo(&self, id: u64) -> Result<(AuditRecord, Principal), ChangeRefusal> {
         let undone = self.audit.find(id).ok_or(ChangeRefusal::Outdated)?;
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
             id,
-            // Allow the undo to empty a prefix, because hosts that lack the change still run with that prefix empty.
+            // Allow the undo to empty a prefix. This is safe, because hosts that have not applied the change already run
+            // with that prefix empty.
             force: true,
             message: String::from("automatic undo after a failure"),
         };

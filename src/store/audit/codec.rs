@@ -21,7 +21,8 @@ pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
 
-/// The type tags of the three encodings of an apply. Each extends the previous one; the last two need cluster version 6.
+/// The type tags of the three encodings of the `apply` command. Each encoding adds fields to the previous one. The last two
+/// need cluster version 6.
 const APPLY: u8 = 1;
 const APPLY_WITH_OPTIONS: u8 = 5;
 const APPLY_WITH_HOOKS: u8 = 6;

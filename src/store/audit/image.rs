@@ -20,7 +20,8 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Leave the proofs out while there are none, so that the hash equals that of cluster version 5.
+            // Omit the authorship proofs from the hash while there are none, so that it matches the hash at cluster
+            // version 5.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),

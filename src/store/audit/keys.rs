@@ -27,7 +27,7 @@ pub(super) enum KeyRights<'a> {
 }
 
 impl StoredKey {
-    /// Returns a permanent key that is about to be written.
+    /// Wraps a value that is about to be written as a key without a TTL or lease.
     pub(super) fn from_value(value: &ByteString) -> Self {
         Self {
             value: value.clone(),
@@ -54,7 +54,7 @@ impl StoredKey {
     }
 }
 
-/// Returns the diff between two versions of a key, or `None` if they are equal or neither is permanent.
+/// Returns the diff between two versions of a key. Returns `None` if they are equal, or if each is absent or temporary.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,

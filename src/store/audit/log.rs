@@ -19,7 +19,7 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// Maximum number of tracked prefixes per keyspace. It also limits the prefixes whose owning file is remembered.
+/// Maximum number of tracked prefixes per keyspace. The same limit applies to the entries in `KnownPrefixes::owners`.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// Number of recent commands whose results are kept to detect retries.
@@ -33,19 +33,19 @@ pub(super) struct RecordQueue {
     pub(super) hash: u64,
 }
 
-/// The file that last applied a prefix, and the index or revision right after the apply.
+/// The keys file that was last applied to a prefix, and the index or revision right after it was applied.
 #[derive(Clone)]
 pub(super) struct PrefixOwner {
     pub(super) file: String,
     pub(super) index: u64,
 }
 
-/// The tracked and the secret prefixes of one keyspace, and the file that owns each applied prefix.
+/// The prefixes of one keyspace that are tracked or secret, and the keys file that was last applied to each prefix.
 #[derive(Clone, Default)]
 pub(super) struct KnownPrefixes {
     pub(super) tracked: PrefixSet,
     pub(super) owners: BTreeMap<String, PrefixOwner>,
-    /// The prefixes that a file with `secret: true` has applied.
+    /// The prefixes to which a keys file with `secret: true` has been applied.
     pub(super) secret: PrefixSet,
 }
 
@@ -157,13 +157,14 @@ impl AuditLog {
 }
 
 impl KnownPrefixes {
-    /// Returns the file that last applied a key, unless the key's `modified` index is later than that apply.
+    /// Returns the keys file that was last applied to the prefix of `key`. Returns `None` if `modified` shows that the
+    /// key has been written since.
     pub(super) fn find_file(&self, key: &str, modified: u64) -> Option<&str> {
         let owner = list_ancestors(key).find_map(|prefix| self.owners.get(prefix))?;
         (modified <= owner.index).then_some(owner.file.as_str())
     }
 
-    /// Makes a file the owner of all keys below `prefixes`. Forgets the oldest owners beyond [`PREFIXES_MAX`].
+    /// Records a keys file as the owner of all keys below `prefixes`. Evicts the oldest owners beyond [`PREFIXES_MAX`].
     pub(super) fn set_owner(&mut self, prefixes: &[String], owner: &PrefixOwner) {
         for prefix in prefixes {
             self.remove_owners(prefix);
@@ -188,12 +189,12 @@ impl KnownPrefixes {
 }
 
 impl Store {
-    /// Returns the ID of the newest record; 0 before the first.
+    /// Returns the ID of the newest audit record, or 0 if there is none.
     pub(crate) fn last_change_id(&self) -> u64 {
         self.audit.last_id
     }
 
-    /// Returns the size of all records.
+    /// Returns the total size of the audit records, in bytes.
     pub(crate) fn count_audit_bytes(&self) -> usize {
         self.audit.queues.iter().map(|queue| queue.bytes).sum()
     }
@@ -208,7 +209,7 @@ impl Store {
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Omit the field below cluster version 6, so that the encoding matches that of members running 0.3.0.
+            // Omit `since` below cluster version 6, so that the encoding matches that of members running 0.3.0.
             record.since = None;
         }
 

@@ -52,7 +52,7 @@ impl Store {
         }
     }
 
-    /// Executes a command, unless it is a retry or is refused. [`Store::find_order_result`] then has the result of a success.
+    /// Executes a command, unless it is a retry or is refused. On success, [`Store::find_order_result`] returns the result.
     pub(in crate::store) fn apply_order(
         &mut self,
         command: &HistoryCommand,
@@ -199,7 +199,8 @@ impl Store {
     }
 
     fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
-        // Refuse a plain key with nothing below it. A listing with a budget of 0 succeeds only if the prefix is empty.
+        // Refuse a prefix that is itself a key and has no keys below it. With a budget of 0, `list_owned` returns `Some`
+        // only if there is nothing below the prefix.
         if self.find_stored(api, prefix.as_bytes()).is_some()
             && self.list_owned(api, prefix, &mut 0).is_some()
         {

@@ -111,7 +111,8 @@ impl Store {
         })
     }
 
-    /// Plans rewriting a hook key with its current value, if the key lacks an authorship proof and the caller can provide one.
+    /// Plans rewriting a key that defines a hook with its current value, so that the key gains an authorship proof. Does
+    /// so only if the key has no proof and the caller can provide one.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -224,7 +225,7 @@ impl Store {
         }
     }
 
-    /// Returns the prefixes that a record names, or all tracked prefixes if it names none.
+    /// Returns the prefixes of an audit record, or all tracked prefixes if the record has none.
     pub(super) fn find_prefixes(&self, record: &AuditRecord) -> PrefixSet {
         if record.prefixes.is_empty() {
             return self.audit.tracked(record.api).clone();
@@ -237,7 +238,7 @@ impl Store {
         prefixes
     }
 
-    /// Returns a prefix that a change leaves without keys.
+    /// Returns a prefix that would be empty after the change in `record`, if any.
     fn find_emptied(&self, record: &AuditRecord) -> Option<String> {
         let prefixes = self.find_prefixes(record);
         let removed = list_removed(&record.keys);

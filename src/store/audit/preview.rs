@@ -1,4 +1,4 @@
-//! The preview that `diff` and `apply` show: the changed keys, and the files that last applied them.
+//! The preview that `diff` and `apply` show: the keys that would change, and the keys file that each last came from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ impl Store {
     ) -> Result<PlannedChange, ChangeRefusal> {
         let mut planned = self.compare_prefixes(caller, Permission::Read, wanted)?;
 
-        // Count unchanged keys too, because a client's debug output would show their values.
+        // Mark the change as secret even if its secret keys are unchanged. The request still contains their values, which
+        // the client's debug output would show.
         let secret = &self.audit.head.prefixes[wanted.api as usize].secret;
         let sends_secret = wanted
             .keys
@@ -39,11 +40,11 @@ impl Store {
         Ok(planned)
     }
 
-    /// Lists the prefixes that were removed from a file since it was applied, but still contain keys from that file.
+    /// Lists the prefixes that a keys file no longer mentions, but that still hold keys from an earlier apply of that file.
     fn list_dropped_prefixes(&self, caller: &Principal, wanted: &WantedKeys) -> Vec<String> {
         let mut dropped = Vec::new();
 
-        // Search both keyspaces, because a file also leaves its keys behind when its `api` changes.
+        // Search both keyspaces, because changing the `api` of a keys file leaves its old keys in the other keyspace.
         for api in [Api::V2, Api::V3] {
             let known = &self.audit.head.prefixes[api as usize];
             let rights = self.rights_in(api, caller);

@@ -31,12 +31,13 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
-/// The values that count as written by the caller after an ordinary write.
+/// The rule for which values of an ordinary write (not an apply or undo) are attributed to its caller.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
-    /// No values, because the access rules were not checked, as for a member's own command.
+    /// No value is attributed, because the write skipped access control. A member's own command is an example.
     None,
-    /// Only changed values, because a write such as a refresh can keep a value that its caller has never seen.
+    /// Only changed values are attributed, because a write such as a TTL refresh keeps a value that its caller may never
+    /// have seen.
     ChangedValues,
     AllValues,
 }
@@ -66,7 +67,7 @@ impl Proofs {
 }
 
 impl Store {
-    /// Returns whether this version of a key is permanent and known to have an authenticated author.
+    /// Returns whether `stored`, a version of `key`, has no TTL or lease and is known to have an authenticated author.
     pub(super) fn is_proven(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
         let proven = self.audit.proofs[api as usize].versions.get(key);
         !stored.is_temporary && proven == Some(&stored.modified)
@@ -87,7 +88,8 @@ impl Store {
 
     /// Updates the authorship proofs after an apply or an undo has written its keys.
     pub(super) fn prove_order(&mut self, record: &AuditRecord, caller: &Principal) {
-        // For an undo, restore only the earlier proofs, because its caller is not the author of the values.
+        // For an undo, give a proof only to keys that had one before the undone change. The caller of the undo is not the
+        // author of the restored values.
         let restored = record
             .undoes
             .map(|id| self.audit.find(id).unwrap_or_default().proven_before);
@@ -131,7 +133,7 @@ impl Store {
                 let is_from_caller = match authorship {
                     Authorship::None => false,
                     Authorship::ChangedValues => !keeps_value,
-                    // Require a new version, because a retry with an idempotency key succeeds without writing.
+                    // Require that `modified` has changed, because a retry with an idempotency key succeeds without writing.
                     Authorship::AllValues => before
                         .as_ref()
                         .is_none_or(|old| old.modified != new.modified),

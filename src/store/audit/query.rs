@@ -23,7 +23,7 @@ pub(crate) struct LoggedChange {
     pub(crate) id: u64,
     pub(crate) author: Author,
     pub(crate) action: String,
-    /// The subject of an action, or the first keys of a change.
+    /// The target of an administrative action, or the first few keys of a key change.
     pub(crate) subject: String,
     pub(crate) message: String,
 }
@@ -31,8 +31,8 @@ pub(crate) struct LoggedChange {
 impl Store {
     /// Returns the records that a query selects, reduced to the keys that the caller may read now.
     ///
-    /// With `hides_v2`, only root sees v2 keys, since root can read them in a backup anyway. The cost is linear in the size
-    /// of the whole history.
+    /// `hides_v2` means that the v2 API is disabled for this request. V2 keys are then shown only to root, who can read
+    /// them in a backup anyway. The cost is linear in the size of the whole history.
     pub(crate) fn read_history(
         &self,
         caller: &Principal,

@@ -35,12 +35,12 @@ pub(super) struct AuditRecord {
     pub(super) undoes: Option<u64>,
     /// The prefixes that an apply covers. An undo has the prefixes of the apply that it reverts.
     pub(super) prefixes: Vec<String>,
-    /// Whether keys are missing, because of [`RECORD_BYTES_MAX`].
+    /// Whether some changed keys were left out to keep the record within [`RECORD_BYTES_MAX`].
     pub(super) is_truncated: bool,
     pub(super) keys: Vec<KeyDiff>,
     /// The index or revision before a change of keys. It is stored from cluster version 6 on.
     pub(super) since: Option<u64>,
-    /// The caller with whose rights the change is undone if it fails.
+    /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
     /// The keys whose previous values had an authorship proof. An undo restores these proofs.
     pub(super) proven_before: BTreeSet<ByteString>,

@@ -1,4 +1,4 @@
-//! The records of ordinary writes below tracked prefixes.
+//! Audit records of ordinary writes, as opposed to `apply` and `undo`, below tracked prefixes.
 //!
 //! A log entry carries its author only if the write may be recorded, so other writes have no overhead. A write that was
 //! proposed just before its prefix became tracked is refused, and the member proposes it again with the author.
@@ -25,7 +25,8 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Compare plain bytes. This also matches `/a` for the prefix `/ab`, which merely adds an unneeded author to the entry.
+        // Compare bytes rather than path components, so the key `/a` also overlaps the prefix `/ab`. Such a false
+        // positive only adds an unneeded author to the log entry.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -58,7 +59,7 @@ impl Store {
         }
     }
 
-    /// Returns whether a v3 operation may change a tracked key that has no lease before or afterwards.
+    /// Returns whether a v3 operation may change a tracked key. Keys that only ever have a lease do not count.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()
@@ -284,7 +285,8 @@ fn find_authorship(command: &Command) -> Authorship {
     }
 }
 
-/// Builds a record from `diffs`. Values are omitted beyond three quarters of [`RECORD_BYTES_MAX`], and keys beyond all of it.
+/// Builds an audit record from `diffs`. Once the record reaches three quarters of [`RECORD_BYTES_MAX`], further keys are
+/// recorded without their values. At the full limit, the remaining keys are dropped.
 fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDiff>) -> AuditRecord {
     let mut record = AuditRecord {
         api,

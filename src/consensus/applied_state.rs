@@ -20,7 +20,7 @@ pub struct AppliedState {
     pub configuration: Configuration,
     /// This member's term, role and health.
     pub raft_status: RaftStatus,
-    /// The metrics of this member.
+    /// This member's Raft, WAL and snapshot metrics since the process started.
     pub metrics: Arc<Metrics>,
     /// The origin of this process's monotonic time, which all [`Duration`]s here count from.
     pub origin: Instant,
@@ -37,7 +37,7 @@ pub struct RaftStatus {
     pub leader: Option<MemberId>,
     /// The time at which `leader` last changed.
     pub led_since: Duration,
-    /// The cluster's clock as this member reads it.
+    /// This member's estimate of the cluster clock, which follows the leader's.
     pub clock: Clock,
     /// Whether this member's store was found to differ from another member's at the same index.
     pub diverged: bool,

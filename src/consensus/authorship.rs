@@ -14,7 +14,7 @@ pub(crate) fn find_author() -> Option<Author> {
     AUTHOR.try_with(Author::clone).ok()
 }
 
-/// Returns the author of this task's request, or else this member.
+/// Returns the author of this task's request. If there is none, names this member as the author.
 pub(crate) fn find_author_or_member() -> Author {
     find_author().unwrap_or_else(|| Author::of_member(wall_clock().as_nanos() / 1_000_000_000))
 }

@@ -21,11 +21,12 @@ pub(crate) enum ClusterChange {
     /// Admit a member as a learner, which becomes a voter once it has caught up. For a known member, record
     /// its name and addresses. A dead member with the same name is removed by the same entry.
     Join(JoinRequest),
-    /// Admit a host like [`Self::Join`], if its address matches the join permit with this id.
+    /// Admit a host like [`Self::Join`], if its address matches the join permit that has the given member id.
     JoinByPermit(JoinRequest, MemberId),
-    /// Only decide whether the member may join: nothing is changed.
+    /// Check whether the member may join, without changing anything.
     MayJoin(JoinRequest),
-    /// Promote a learner that has caught up, unless an operator added it as a learner. Its join permit ends either way.
+    /// Promote a learner that has caught up, unless an operator asked for it to stay a learner. In both cases, its join
+    /// permit is used up.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
@@ -74,7 +75,6 @@ pub(super) enum Plan {
     AwaitResponses,
 }
 
-/// Returns the cluster's settings.
 pub(super) fn read_settings(store: &Store) -> Settings {
     store
         .settings()
@@ -162,7 +162,8 @@ fn decide_admission(
     store: &Store,
     liveness: &Liveness,
 ) -> Result<Admission, Refusal> {
-    // Reject the name of an enrolled host, unless a member already has it: that member must remain movable and replaceable.
+    // Reject a name that belongs to an enrolled host. Make an exception if a member already has that name, so that the
+    // member can still change its address or be replaced.
     let name = &request.member.name;
     if store.hosts().get(name).is_some() && !store.has_member_named(name) {
         return Err(Refusal::conflict(format!(
@@ -187,7 +188,7 @@ fn decide_admission(
     admit(request, &state)
 }
 
-/// Plans the step for a learner that has caught up.
+/// Plans the promotion of a learner that has caught up. If it must stay a learner, only its join permit is updated.
 fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {
@@ -318,7 +319,7 @@ fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
     }
 }
 
-/// Returns the name of a member; empty if only Raft's configuration or a permit has it.
+/// Returns the name of member `id`. The name is empty if the id appears only in Raft's configuration or in a join permit.
 fn find_name(
     id: MemberId,
     store: &Store,

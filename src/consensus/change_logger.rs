@@ -11,7 +11,7 @@ use crate::store::LoggedChange;
 /// Maximum number of queued lines. Further lines are dropped, and their count is logged later.
 const QUEUED_MAX: usize = 8192;
 
-/// The pause after the queue was emptied, which spares the driver a wakeup for each write.
+/// Time for which the logging thread sleeps after draining its queue, so that the driver need not wake it for every line.
 const PAUSE: Duration = Duration::from_millis(5);
 
 /// The sending side of the logging thread, which is started when the first change is logged.

@@ -18,10 +18,10 @@ pub enum StartError {
 /// The reason why the driver ended without being told to.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// A write or sync of the write-ahead log failed, or reading a snapshot that was just written.
+    /// A write or sync of the write-ahead log failed, or a snapshot that was just written could not be read back.
     #[error(transparent)]
     Disk(StorageError),
-    /// The operating system refused a timer.
+    /// The driver's timerfd could not be created or armed.
     #[error("cannot use a timer: {0}")]
     Timer(#[source] io::Error),
     /// The driver panicked; its message was printed.

@@ -19,10 +19,10 @@ use crate::cluster::{MemberId, Refusal};
 use crate::store::mvcc::WatchIndex;
 use crate::store::{Command, Interest, SCAN_MAX, codec};
 
-/// Number of writes that may be pending at one member; another one is refused with [`Refused::Busy`].
+/// Maximum number of pending writes at one member. Further writes are refused with [`Refused::Busy`].
 pub const PENDING_WRITES_MAX: usize = 4096;
 
-/// A guard for work that has to commit something before the member stops.
+/// A guard that briefly delays the member's shutdown, so that its holder can still commit a write.
 pub(crate) type StopDelay = watch::Receiver<()>;
 
 /// A handle on the driver; cheap to clone.
@@ -37,16 +37,15 @@ pub struct Handle {
 /// The state that all handles of a member share, besides the applied state.
 #[derive(Default)]
 pub(super) struct Shared {
-    /// The v3 watches, which the driver advances.
+    /// The registry of v3 watches. The driver wakes them after applying entries.
     pub(super) watches: Arc<WatchIndex>,
-    /// The revision of the records of rollouts and drains, which the driver publishes.
+    /// The channel on which the driver publishes the current revision of the rollout and drain records.
     pub(super) records_revision: watch::Sender<u64>,
     /// The channel that counts the live [`StopDelay`] guards, each of which is a receiver.
     stop_delays: watch::Sender<()>,
 }
 
 impl Handle {
-    /// Creates a handle that sends to `inputs` and reads `applied`.
     pub(super) fn new(
         inputs: InputSender,
         applied: Arc<RwLock<AppliedState>>,
@@ -148,7 +147,7 @@ impl Handle {
         submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
 
-    /// Replaces the applied entries of the log by a snapshot. Returns whether it could be written.
+    /// Writes a snapshot that replaces the applied log entries. Returns whether the snapshot could be written.
     ///
     /// # Errors
     ///
@@ -159,7 +158,7 @@ impl Handle {
         receiver.await.map_err(|_| Refused::Stopping)
     }
 
-    /// Returns the index of the v3 watches, which the driver advances.
+    /// Returns the registry of this member's v3 watches.
     pub(crate) fn watch_index(&self) -> &Arc<WatchIndex> {
         &self.shared.watches
     }
@@ -183,8 +182,8 @@ impl Handle {
         receiver.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Starts a watch for `interest` from index `since`, or from the next event; with `stream` for more than
-    /// one event.
+    /// Starts a v2 watch for `interest` at index `since`, or at the next event if `since` is `None`. Unless `stream` is set,
+    /// the watch ends after one event.
     ///
     /// # Errors
     ///
@@ -264,8 +263,8 @@ impl Handle {
         receiver.await.map_err(|_| Refused::Stopping)
     }
 
-    /// Returns the applied state of this member, locked for reading: the driver cannot apply while the guard lives.
-    /// Do not hold it across an `.await`, or while making JSON.
+    /// Returns a read guard on this member's applied state. The guard blocks the driver from applying entries, so do not
+    /// hold it across an `.await` or while serializing JSON.
     pub fn applied(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.applied.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -275,12 +274,12 @@ impl Handle {
         Backup::new(&self.applied())
     }
 
-    /// Returns the metrics of this member.
+    /// Returns this member's live metrics, which can then be read without a lock.
     pub fn metrics(&self) -> Arc<Metrics> {
         self.applied().metrics.clone()
     }
 
-    /// Returns the number of writes that are pending.
+    /// Returns the number of writes that this member has accepted and not yet responded to.
     pub fn pending_writes(&self) -> usize {
         PENDING_WRITES_MAX.saturating_sub(self.write_permits.available_permits())
     }

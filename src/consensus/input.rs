@@ -1,7 +1,7 @@
 //! Everything the driver receives: requests of this member, messages of peers, and reports of the disk, the
 //! transport and the jobs it started.
 //!
-//! The types of this file name neither the driver nor the handle, so both can use them.
+//! These types depend on neither the driver nor the handle, so both can import them without a cycle.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -26,12 +26,10 @@ pub use crate::compat::driver::{Input, Inputs, Request};
 /// follow work that the driver started.
 pub(crate) type InputSender = mpsc::UnboundedSender<DriverInput>;
 
-/// One input of the driver.
 pub(crate) enum DriverInput {
-    /// Requests of clients of this member.
+    /// A batch of requests from this member's clients.
     Requests(Vec<DriverRequest>),
-    /// A message of another member. The permit belongs to its connection and is released once the message
-    /// is handled.
+    /// A message from a peer. The permit applies backpressure to the peer's connection until the message is handled.
     Message(Message, Option<OwnedSemaphorePermit>),
     /// A snapshot from the leader: its message, and the store decoded from it. Its file is durable here.
     Snapshot(Message, Box<Store>),
@@ -44,8 +42,7 @@ pub(crate) enum DriverInput {
     /// A WAL write or sync failed, or a snapshot that was just written cannot be read. The member must not acknowledge
     /// anything from now on.
     DiskFailed(StorageError),
-    /// The snapshot with this metadata is durable and has this size in bytes; without a size, writing it
-    /// failed.
+    /// The result of a snapshot job: the size in bytes of the durable snapshot, or `None` if writing it failed.
     SnapshotWritten(SnapshotMeta, Option<u64>),
     /// A message to the given peer could not be delivered.
     Unreachable(MemberId),
@@ -55,7 +52,7 @@ pub(crate) enum DriverInput {
     SnapshotDamaged(u64),
     /// The given peer announced its URL when it connected.
     AddressChanged(MemberId, String),
-    /// A health check. The sender waits for the response, so few are under way at a time.
+    /// A health check. It needs no permit, because each caller waits for the response before sending another check.
     Health(oneshot::Sender<DriverHealth>),
     /// The given authenticated peer reports that it has durably recorded this member's removal.
     Removed(MemberId),
@@ -64,30 +61,29 @@ pub(crate) enum DriverInput {
     IsCopy(MemberId, String),
     /// Transfer leadership to another member, if this member leads and another can take over.
     TransferLeadership,
-    /// Stop the driver.
     Stop,
 }
 
-/// A request of a client of this member.
+/// A request from one of this member's clients.
 pub(crate) enum DriverRequest {
     /// Commit and apply a command.
     Write(Write),
     /// Respond once everything that is committed now is applied here.
     Barrier(oneshot::Sender<Result<(), Refused>>),
-    /// Start a watch.
+    /// Start a v2 watch.
     Watch {
         /// The event filter.
         interest: Interest,
         /// Whether the watch continues after its first event.
         stream: bool,
-        /// The first index to look at; none for the next event.
+        /// The store index at which the watch starts, or `None` to start at the next event.
         since: Option<u64>,
         /// Receives the started watch.
         response: oneshot::Sender<StartedWatch>,
     },
     /// Remove a watch, or continue the delivery of an event.
     WatchTask(WatchTask),
-    /// Replace the applied entries of the log by a snapshot, and respond whether it could be written.
+    /// Write a snapshot that replaces the applied log entries. The response says whether it could be written.
     Snapshot(oneshot::Sender<bool>),
     /// Transfer leadership to the given member. A leader may name any voter, a follower only itself.
     TransferLeadership(MemberId),
@@ -114,7 +110,7 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Returns a write that is refused at its timeout.
+    /// Creates a write without an `overdue` channel, so that it stops being pending when it times out.
     pub(crate) fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
         Self {
             command,
@@ -136,7 +132,7 @@ pub(crate) enum WatchTask {
 /// A function that queues a [`WatchTask`] for the core, or drops it if the driver has stopped.
 pub(crate) type WatchTasks = Arc<dyn Fn(WatchTask) + Send + Sync + RefUnwindSafe>;
 
-/// The lag of the driver. Any response shows that the driver is running.
+/// The result of a health check of the driver. Receiving it at all shows that the driver is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DriverHealth {
     /// The age of the oldest WAL write that is not on disk yet; zero if there is none.
@@ -160,11 +156,11 @@ pub struct Delivery {
 
 /// A watch that was started: the events it found in the history, and where later ones come from.
 pub struct StartedWatch {
-    /// The indices at the moment the watch started.
+    /// The store index and Raft position at the moment the watch started.
     pub position: Position,
-    /// The matching events of the history since the requested index: for a stream all of them (up to a
-    /// bound, see [`WatchRest::MoreHistory`]), otherwise the first. An error if the history no longer
-    /// reaches back that far.
+    /// The matching past events since the requested index. A stream gets all of them up to a limit (see
+    /// [`WatchRest::MoreHistory`]), and a long poll gets the first. This is an error if the history no longer includes that
+    /// index.
     pub past: Result<Vec<Arc<Event>>, store::Error>,
     /// The source of the events that follow [`StartedWatch::past`].
     pub rest: WatchRest,
@@ -174,7 +170,7 @@ pub struct StartedWatch {
 pub enum WatchRest {
     /// No further events: a single-event watch has found its event, or the watch failed.
     Done,
-    /// More events of the history: start another watch with this `since`.
+    /// The history has more events. To get them, start another watch with the given index as `since`.
     MoreHistory(u64),
     /// Events as they are applied.
     Live(LiveWatch),
@@ -182,7 +178,6 @@ pub enum WatchRest {
 
 /// A message from the driver to a live watch.
 pub(crate) enum WatchNotice {
-    /// A matching event.
     Event(Arc<Event>),
     /// The access rules changed. Sent only to a watch whose queue is empty.
     RulesChanged,
@@ -218,8 +213,8 @@ impl LiveWatch {
         }
     }
 
-    /// Returns the next event. None when the watch lagged too far behind, the store was replaced by a snapshot, or
-    /// the member stops; no event below [`LiveWatch::resume_at`] was missed.
+    /// Returns the next event. Returns `None` if the watch lagged too far behind, a snapshot replaced the store, or the
+    /// member is stopping. Even then, every event before [`LiveWatch::resume_at`] has been delivered.
     pub async fn next(&mut self) -> Option<Arc<Event>> {
         loop {
             if let WatchNotice::Event(event) = self.next_notice().await? {

@@ -9,11 +9,11 @@ use crate::wal::{Entry, EntryKind, SnapshotMeta};
 /// A message from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The sender.
+    /// The member that sent the message, to which any response goes.
     pub from: MemberId,
-    /// The receiver.
+    /// The destination member. The message is dropped if this id is not a current member.
     pub to: MemberId,
-    /// The content.
+    /// The payload: a Raft message, forwarded commands or a store hash.
     pub body: Body,
 }
 
@@ -24,15 +24,15 @@ pub struct Message {
     reason = "nearly all messages are of Raft; a box would cost each an allocation"
 )]
 pub enum Body {
-    /// A message of the Raft protocol.
+    /// A message for the receiver's Raft node, such as an append, heartbeat or vote.
     Raft(RaftMessage),
-    /// Commands from clients of a member that does not lead, for the leader to propose.
+    /// Client commands that a follower forwards for the leader to propose.
     Forward(Vec<Forwarded>),
     /// The hash of the sender's store at an applied index, for comparison with the receiver's.
     StoreHash {
-        /// The applied index.
+        /// The index of the last log entry that was applied before hashing.
         index: u64,
-        /// The hash of the store there.
+        /// The hash of the sender's store at `index`.
         hash: u64,
     },
 }

@@ -14,7 +14,7 @@ pub(super) const SLOW_APPLY: Duration = Duration::from_millis(50);
 /// The duration from which a WAL write is logged as slow.
 pub(super) const SLOW_WRITE: Duration = Duration::from_millis(100);
 
-/// The shortest time between two log lines of one kind.
+/// Minimum interval between two rate-limited warnings of the same kind.
 const LINE_PERIOD: Duration = Duration::from_secs(1);
 
 /// The time for which a check of the data directory waits for the file system.
@@ -23,7 +23,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The measurements of one member since it started.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// Number of leader changes.
+    /// Number of times that this member has seen the leader change since it started.
     pub leader_changes: Number,
     /// The index of the last entry that is known to be committed.
     pub committed: Number,
@@ -58,20 +58,20 @@ pub struct Metrics {
     pub(crate) leaderless_reads: Number,
     /// Heartbeats that were more than one interval late.
     pub(crate) late_heartbeats: Number,
-    /// The time of the last tick if it sent heartbeats, encoded by [`encode_time`].
+    /// The time of the last tick, if this member sent heartbeats as leader in that tick. Encoded by [`encode_time`].
     led_at: Number,
     /// When the oldest write that is not on disk was queued, in nanoseconds plus one; 0 if all are on disk.
     unsynced_since: Number,
-    /// The time at which the leader lost the quorum that includes initial voters yet to join, encoded by [`encode_time`].
+    /// Since when the leader has lacked a quorum because initial voters have not joined. Encoded by [`encode_time`].
     quorum_lost_since: Number,
-    /// The check that the log is still at its path; set when the WAL thread starts.
+    /// The probe that detects a moved or deleted WAL. It is set when the WAL thread starts.
     log: OnceLock<Arc<Presence>>,
     /// The lock that serializes checks of the data directory, so that a hung file system blocks only one thread.
     lookup: AssertUnwindSafe<Arc<tokio::sync::Mutex<()>>>,
 }
 
 impl Metrics {
-    /// Sets the log that [`Metrics::check_log`] looks for.
+    /// Sets the probe with which [`Metrics::check_log`] detects a moved or deleted WAL.
     pub(super) fn watch_log(&self, presence: Arc<Presence>) {
         self.log.get_or_init(|| presence);
     }

@@ -1,4 +1,4 @@
-//! The numbers and durations of v3 operations, as etcd's metrics have them.
+//! Counts and durations of v3 operations, for the metrics that mirror etcd's.
 
 use std::time::{Duration, Instant};
 
@@ -15,10 +15,11 @@ const TIMED: [&str; 6] = [
     "LeaseRevoke",
 ];
 
-/// The number of puts that share one measurement.
+/// The sampling interval for put durations: only one in this many puts is timed.
 const PUTS_PER_MEASUREMENT: u8 = 16;
 
-/// A timer of operations. Puts are frequent and alike, so most repeat the last measurement and read no clock.
+/// A stopwatch for v3 operations. Puts are frequent and take similar times, so most reuse the last measured duration instead
+/// of reading the clock.
 #[derive(Debug, Default)]
 pub(super) struct ApplyTimer {
     puts_to_skip: u8,
@@ -64,7 +65,7 @@ pub(crate) struct OperationCounts {
 }
 
 impl OperationCounts {
-    /// Counts the operations that led to a result.
+    /// Increments the counter of each operation that `result` reports.
     pub(crate) fn count(&self, result: &OpResult) {
         if self.count_each(result) > 1 {
             self.transactions.add(1);
@@ -108,7 +109,7 @@ impl OperationCounts {
         self.range_durations[usize::from(is_success)].add(took);
     }
 
-    /// Adds the counts to a sample.
+    /// Adds the operation counts and durations to the metrics in `sample`.
     pub(crate) fn sample(&self, sample: &mut Sample) {
         sample.set("etcd_mvcc_range_total", self.ranges.get());
         sample.set("etcd_mvcc_put_total", self.puts.get());

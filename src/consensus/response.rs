@@ -10,7 +10,7 @@ use crate::store::{self, Outcome};
 pub(crate) struct V2Written {
     /// The response of the store, or the store's error.
     pub(crate) result: Result<Outcome, store::Error>,
-    /// The indices right after the write was applied. For a repeated request, the store's index is that of the first one.
+    /// The store index and Raft position right after the write. A retried request gets the store index of the original.
     pub(crate) position: Position,
     /// Whether the error reports a repeated request whose first response is no longer kept.
     pub(crate) is_duplicate: bool,
@@ -19,7 +19,7 @@ pub(crate) struct V2Written {
 /// A v3 command that was committed and applied at this member.
 #[derive(Debug)]
 pub struct V3Written {
-    /// The store's result.
+    /// The reply to the command, or the error with which the v3 keyspace rejected it.
     pub result: Result<Reply, mvcc::Error>,
     /// The revision right after the command.
     pub revision: Revision,
@@ -81,7 +81,7 @@ impl Response {
 /// The indices of store and log that the headers `X-Etcd-Index`, `X-Raft-Index` and `X-Raft-Term` carry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// The store's index.
+    /// The v2 store's change counter, sent as `X-Etcd-Index`.
     pub index: u64,
     /// The index of the last applied entry.
     pub raft_index: u64,
@@ -92,7 +92,7 @@ pub struct Position {
 /// The reason why a request failed before the store could process it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// There was no leader for as long as a request waits. A write was not applied and will not be.
+    /// No leader was known before the request timed out. A write was not applied and will not be.
     NoLeader,
     /// The request was sent to a leader and not applied here in time. A write may still be applied.
     Unanswered,

@@ -8,7 +8,7 @@ use crate::cluster::{ClusterId, MemberId};
 /// votes rare.
 pub(super) const HEARTBEAT_TICKS: u32 = 50;
 
-/// Number of bytes of entries that one message to a peer carries at most, unless a single entry is larger.
+/// Maximum bytes of entries in one append to a peer, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
 /// Number of appends in flight to a follower that is far behind. `core/pipeline.rs` allows more for other followers.
@@ -43,25 +43,25 @@ pub struct Settings {
     /// The time between two heartbeats of the leader, and between two calls of
     /// [`Core::tick`](super::core::Core::tick).
     pub heartbeat: Duration,
-    /// The number of ticks of the raft crate without a heartbeat after which a follower campaigns; drawn at random
-    /// between this and its double.
+    /// The minimum election timeout, in ticks of the raft crate. The actual timeout is random, between one and two times
+    /// this value.
     pub election_ticks: usize,
     /// A fixed election timeout in ticks that replaces the random one, to make simulations reproducible.
     pub election_ticks_fixed: Option<usize>,
-    /// The number of entries after which a snapshot is taken, once the log since the last snapshot is as
-    /// large as that snapshot; none to take no snapshots.
+    /// The number of entries between snapshots, or `None` to disable periodic snapshots. A snapshot is postponed until the
+    /// log is at least as large as the previous snapshot.
     pub snapshot_every: Option<u64>,
-    /// Number of applied entries that are kept behind a snapshot, so that a follower that was away for a moment
-    /// catches up without one; fewer if they are large.
+    /// Number of entries to keep although a snapshot covers them, so that a briefly disconnected follower can catch up
+    /// without a snapshot transfer. Fewer are kept if they are large.
     pub trailing_entries: u64,
-    /// Interval at which the leader writes its reading of the clock while a deadline is pending. A restart of all
-    /// members extends a time to live by this at most.
+    /// Interval at which the leader writes the cluster time to the log while a TTL is running. Restarting all members loses
+    /// at most this much elapsed time, which extends the TTLs accordingly.
     pub clock_written_every: Duration,
     /// The interval, in log entries, at which members compare the hashes of their stores.
     pub hash_every: u64,
-    /// The length of all keys and values at which the alarm NOSPACE stops writes, in bytes; none for no limit.
+    /// The quota: the total bytes of keys and values at which the NOSPACE alarm stops writes. `None` means no limit.
     pub store_bytes_max: Option<u64>,
-    /// Number of entries that a learner may be behind the commit index when it becomes a voter.
+    /// Maximum number of entries by which a learner may lag behind the commit index and still be promoted to voter.
     pub learner_lag_max: u64,
 }
 
@@ -117,7 +117,7 @@ impl Settings {
         scale_timeout(REQUEST_TIMEOUT, self.election_timeout())
     }
 
-    /// Returns the raft crate's configuration, with the checks and limits that are off by default.
+    /// Builds the raft crate's configuration, enabling the safety checks and limits that the crate leaves off by default.
     pub(super) fn to_raft_config(&self, applied: u64) -> raft::Config {
         let (min, max) = self
             .election_ticks_fixed

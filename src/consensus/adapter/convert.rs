@@ -9,10 +9,10 @@ use raft::prelude::{ConfState, MessageType};
 use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::wal::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
 
-/// Returns the entry as it is sent and written to disk.
+/// Converts an entry of the raft crate to the form that is sent to peers and written to disk.
 ///
-/// A membership entry has our encoding in `context`; its `data` is the raft crate's, and needed only while
-/// the entry is proposed.
+/// The payload of a membership entry is taken from `context`, which holds our encoding. Its `data` is dropped, because the
+/// raft crate needs that field only while the entry is proposed.
 pub(crate) fn from_raft_entry(entry: &eraftpb::Entry) -> Entry {
     let (kind, data) = match entry.get_entry_type() {
         eraftpb::EntryType::EntryNormal => (EntryKind::Command, entry.data.clone()),
@@ -28,7 +28,6 @@ pub(crate) fn from_raft_entry(entry: &eraftpb::Entry) -> Entry {
     }
 }
 
-/// Converts to the raft crate's form of an entry.
 pub(crate) fn to_raft_entry(entry: Entry) -> eraftpb::Entry {
     let mut out = eraftpb::Entry {
         index: entry.index,
@@ -45,7 +44,6 @@ pub(crate) fn to_raft_entry(entry: Entry) -> eraftpb::Entry {
     out
 }
 
-/// Converts from the raft crate's form of the hard state.
 pub(crate) fn from_raft_hard_state(state: &eraftpb::HardState) -> HardState {
     HardState {
         term: state.term,
@@ -54,7 +52,6 @@ pub(crate) fn from_raft_hard_state(state: &eraftpb::HardState) -> HardState {
     }
 }
 
-/// Converts to the raft crate's form of the hard state.
 pub(crate) fn to_raft_hard_state(state: HardState) -> eraftpb::HardState {
     eraftpb::HardState {
         term: state.term,
@@ -64,7 +61,6 @@ pub(crate) fn to_raft_hard_state(state: HardState) -> eraftpb::HardState {
     }
 }
 
-/// Converts from the raft crate's form of a configuration.
 pub(crate) fn from_raft_configuration(state: &ConfState) -> Configuration {
     Configuration {
         voters: state.voters.clone(),
@@ -75,7 +71,6 @@ pub(crate) fn from_raft_configuration(state: &ConfState) -> Configuration {
     }
 }
 
-/// Converts to the raft crate's form of a configuration.
 pub(crate) fn to_raft_configuration(configuration: &Configuration) -> ConfState {
     ConfState {
         voters: configuration.voters.clone(),
@@ -87,7 +82,6 @@ pub(crate) fn to_raft_configuration(configuration: &Configuration) -> ConfState 
     }
 }
 
-/// Converts from the raft crate's form of a snapshot's metadata.
 pub(crate) fn from_raft_metadata(metadata: &eraftpb::SnapshotMetadata) -> SnapshotMeta {
     SnapshotMeta {
         index: metadata.index,
@@ -106,7 +100,7 @@ pub(crate) fn to_raft_snapshot(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     snapshot
 }
 
-/// Converts from the raft crate's form of a message; none for the kinds that a member sends to itself.
+/// Converts a message of the raft crate. Returns `None` for local message types, which are never sent to peers.
 pub(crate) fn from_raft_message(mut message: eraftpb::Message) -> Option<RaftMessage> {
     let kind = from_raft_kind(message.get_msg_type())?;
     let snapshot = (kind == RaftKind::Snapshot)
@@ -130,7 +124,6 @@ pub(crate) fn from_raft_message(mut message: eraftpb::Message) -> Option<RaftMes
     })
 }
 
-/// Converts to the raft crate's form of a message.
 pub(crate) fn to_raft_message(from: u64, to: u64, message: RaftMessage) -> eraftpb::Message {
     let mut out = eraftpb::Message {
         from,

@@ -16,7 +16,6 @@ const TERMS_MAX: u64 = 1 << 24;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalLogState {
     pub(crate) term: u64,
-    /// The index of the last log entry.
     pub(crate) last_index: u64,
     /// The term and index of the last committed entry.
     pub(crate) committed: (u64, u64),
@@ -28,17 +27,17 @@ pub(crate) enum InvalidMessage {
     /// The message's term is more than [`TERMS_MAX`] above this member's.
     #[error("its term is impossibly far above that of this member")]
     Term,
-    /// The leader replaces an entry that is committed here.
+    /// The leader's append would overwrite an entry that this member has committed.
     #[error(
         "the leader lacks an entry that is committed here: the other members lost acknowledged writes, or this \
          data directory belongs to another history. Keep a copy of it, then restart this member with an empty \
          data directory"
     )]
     ReplacesCommitted,
-    /// A follower confirms entries that its leader does not have.
+    /// A follower acknowledges entries beyond the end of its leader's log.
     #[error("it confirms entries that this leader does not have")]
     ConfirmedAboveLast,
-    /// The configuration of a snapshot is not one that Raft can have.
+    /// A snapshot carries an invalid Raft configuration, for example one without voters.
     #[error("the configuration of its snapshot is not valid")]
     Configuration,
     /// A forwarded command cannot be decoded, is of a kind that no client sends, or has the id of another member.
@@ -46,7 +45,7 @@ pub(crate) enum InvalidMessage {
     Command,
 }
 
-/// Checks a message of the Raft protocol.
+/// Checks that a peer's Raft message is consistent with this member's term and log.
 ///
 /// # Errors
 ///
@@ -109,7 +108,7 @@ fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
     sent.is_some_and(|sent| sent != term)
 }
 
-/// Returns whether the raft crate can take over a configuration: there are voters, and each member has one role.
+/// Returns whether the raft crate can restore `configuration`: it must have voters, and each member must have one role.
 fn is_valid(configuration: &Configuration) -> bool {
     let Configuration {
         voters,

@@ -1,7 +1,7 @@
 //! The part of the replicated log that is in memory: the raft crate's storage.
 //!
-//! Invariant: `entries[i]` has index `before.index + 1 + i`. The raft crate keeps account of what is on
-//! disk; an entry is here from the moment its write is queued.
+//! Invariant: `entries[i]` has index `before.index + 1 + i`. An entry is added as soon as its WAL write is queued. The raft
+//! crate tracks which entries are already on disk.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -12,13 +12,13 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use super::convert;
 use crate::wal::{HardState, SnapshotMeta};
 
-/// Number of bytes of entries that are kept behind a snapshot at most; older entries are dropped first.
+/// Size of the in-memory log, in bytes, above which entries kept only for lagging followers are dropped, oldest first.
 const TRAILING_BYTES_MAX: u64 = 16 << 20;
 
-/// Spare capacity that is kept, in entries.
+/// Capacity, in entries, up to which the log's buffer is never shrunk.
 const SPARE_ENTRIES_MAX: usize = 8192;
 
-/// The log in memory.
+/// The in-memory tail of the Raft log, which serves as the raft crate's storage.
 pub(crate) struct RaftLog {
     /// The index and term of the entry that precedes `entries`.
     before: (u64, u64),
@@ -28,8 +28,8 @@ pub(crate) struct RaftLog {
     /// The state the raft crate starts from.
     initial: RaftState,
     bytes: u64,
-    /// Number of applied entries that are kept behind a snapshot, so that a follower that was away for a moment
-    /// catches up without one.
+    /// Number of entries to keep although a snapshot covers them, so that a briefly disconnected follower can catch up
+    /// without a snapshot transfer.
     trailing_entries: u64,
     /// Whether a follower needs a newer snapshot than `snapshot`.
     newer_wanted: Cell<bool>,
@@ -91,7 +91,7 @@ impl RaftLog {
         self.snapshot = snapshot;
     }
 
-    /// Drops the entries that a durable snapshot of this member covers, except for the trailing ones.
+    /// Drops the entries that the durable `snapshot` covers. The most recent of them are kept for lagging followers.
     pub(crate) fn compact(&mut self, snapshot: SnapshotMeta) {
         let covered = snapshot.index;
         self.snapshot = snapshot;
@@ -139,7 +139,6 @@ impl RaftLog {
         &self.snapshot
     }
 
-    /// Returns the entries after `index`.
     pub(crate) fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
         self.entries.iter().filter(move |entry| entry.index > index)
     }

@@ -1,4 +1,4 @@
-//! The alarms of this member, and what it refuses because of them.
+//! Raising and clearing of this member's alarms, and refusal of writes while its disk is full.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ const CHANGE_WAIT: Duration = Duration::from_secs(2);
 /// Minimum interval between leadership transfers caused by a full disk. Each attempt blocks all writes, including deletes.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which this member's store must differ from others before the alarm CORRUPT is raised: the damaged one is
-/// identified only after all members have compared theirs.
+/// Time for which this member's store must differ from another member's before the CORRUPT alarm is raised. The delay lets
+/// all members compare their hashes, which identifies the damaged store.
 const DIFFERENCE_WAIT: Duration = Duration::from_secs(10);
 
 /// The proposed alarm changes of this member.
 #[derive(Default)]
 pub(super) struct OwnAlarms {
-    /// The changes that were last sent.
+    /// The alarm changes that were last proposed, kept to avoid duplicate proposals.
     sent: Option<Sent>,
     /// Whether the alarm CORRUPT was active at the last check.
     was_corrupt: bool,
@@ -38,7 +38,7 @@ struct Sent {
     changes: Vec<(Alarm, bool)>,
 }
 
-/// Whether the store of this member differs from others.
+/// The state of a hash mismatch between this member's store and another member's.
 #[derive(Default)]
 struct Difference {
     since: Option<Duration>,
@@ -47,8 +47,8 @@ struct Difference {
 }
 
 impl Difference {
-    /// Records whether the store differs now, and returns whether the CORRUPT alarm should be active. A restarted member
-    /// keeps an active alarm, because it has not compared anything yet.
+    /// Records whether the store differs from another member's, and returns whether the CORRUPT alarm should be active.
+    /// After a restart, an active alarm stays active, because no hashes have been compared yet.
     fn note(&mut self, differs: bool, is_active: bool, now: Duration) -> bool {
         if !differs {
             self.is_over |= self.since.take().is_some();
@@ -179,7 +179,8 @@ impl Core {
         !self.is_disk_full() || !codec::needs_space(command) && self.has_log_space(command.len())
     }
 
-    /// Returns whether the entries of a message can be written. If not, the message is dropped: the leader sends them again.
+    /// Returns whether the disk has space for the entries in `message`. If not, the caller drops the message, and the leader
+    /// resends the entries later.
     pub(super) fn has_space_for_entries(&self, message: &RaftMessage) -> bool {
         let entries = message.entries.iter();
         message.kind != RaftKind::Append
@@ -188,7 +189,7 @@ impl Core {
     }
 }
 
-/// Returns whether the quota alarm is to be active. It ends at nine tenths of the quota, so that it does not flap.
+/// Returns whether the quota alarm should be active. An active alarm clears only at 90% of the quota, to avoid flapping.
 fn is_above_quota(bytes: u64, quota: Option<u64>, is_active: bool) -> bool {
     quota.is_some_and(|quota| bytes >= quota || is_active && bytes >= quota / 10 * 9)
 }

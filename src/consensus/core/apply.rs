@@ -22,11 +22,11 @@ use crate::store::mvcc::{Operation, Reply, WatchIndex};
 use crate::store::{Code, Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
-/// The writing side of the applied state: nothing else locks it for writing.
+/// The only writer of the applied state. It applies committed entries to the store.
 pub(crate) struct Applier {
     applied: Arc<RwLock<AppliedState>>,
     subscriptions: Subscriptions,
-    /// The index of the v3 watches.
+    /// The registry of this member's v3 watches.
     pub(super) watches: Arc<WatchIndex>,
     configuration: Configuration,
     applied_index: u64,
@@ -218,7 +218,6 @@ impl Applier {
         self.with_store(|store| store.members().cloned().collect())
     }
 
-    /// Returns the member with this id.
     pub(crate) fn member(&self, id: MemberId) -> Option<Member> {
         self.with_store(|store| store.members().find(|member| member.id == id).cloned())
     }
@@ -234,7 +233,7 @@ impl Applier {
             .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
-    /// Decodes the command of a normal entry; none for the empty entry of a new leader.
+    /// Decodes the command of a normal entry. Returns `None` for the empty entry that a new leader appends.
     fn command(&self, entry: &eraftpb::Entry) -> Option<LogEntry> {
         if entry.data.is_empty() {
             return None;
@@ -242,7 +241,7 @@ impl Applier {
         Some(expect_valid(codec::decode_entry(&entry.data), entry.index))
     }
 
-    /// Applies a membership entry to Raft's configuration, and returns its command for the tree.
+    /// Applies a membership entry to Raft's configuration, and returns the store command that the entry also carries.
     fn membership(&mut self, entry: &eraftpb::Entry, raft: &mut RawNode<RaftLog>) -> LogEntry {
         let Some((steps, stamped)) = member_changes::decode(entry.context.clone()) else {
             return expect_valid(Err("not a membership entry"), entry.index);

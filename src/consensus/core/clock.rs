@@ -1,4 +1,4 @@
-//! The cluster's clock as this member reads it.
+//! This member's estimate of the cluster clock.
 //!
 //! Monotonic time is passed in as a [`Duration`] since a fixed moment of this process; only differences
 //! matter.
@@ -35,7 +35,7 @@ impl Clock {
         self.reading.plus(now.saturating_sub(self.taken))
     }
 
-    /// Advances the clock to `stamp`, the time of an applied entry, if it reads less.
+    /// Advances the clock to `stamp`, the timestamp of an applied entry. Never sets the clock back.
     pub fn advance_to(&mut self, stamp: ClusterTime, now: Duration) {
         if stamp > self.read(now) {
             self.reading = stamp;
@@ -43,7 +43,7 @@ impl Clock {
         }
     }
 
-    /// Follows the reading of the leader of `term`, from a heartbeat or an entry's stamp.
+    /// Adjusts this clock to `reading`, a timestamp from a heartbeat or entry of the leader of `term`.
     ///
     /// A new leader's reading is adopted even if it is behind, which can happen after a restart. That leader bases its
     /// deadlines on the reading, so a later leader with a clock ahead of it would expire them early. Within one term, a

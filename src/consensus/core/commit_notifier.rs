@@ -37,12 +37,12 @@ impl CommitNotifier {
         told.awaited = told.awaited.max(index);
     }
 
-    /// Returns when a follower must be told the commit index; none if all know it.
+    /// Returns the deadline for the next commit notification, or `None` if all followers have been sent the commit index.
     pub(super) fn due(&self) -> Option<Duration> {
         self.due
     }
 
-    /// Records the commit index in a message to this follower.
+    /// Records that a message carrying the commit index `committed` was sent to `follower`.
     fn sent(&mut self, follower: u64, committed: u64) {
         let told = self.followers.entry(follower).or_default();
         told.committed = told.committed.max(committed);

@@ -9,20 +9,20 @@ use super::{Core, WalWrite};
 use crate::consensus::applied_state::DiskStatus;
 use crate::wal::Batch;
 
-/// An upper bound on the overhead of a record, in bytes.
+/// An upper bound on the framing overhead of one WAL record, in bytes.
 const RECORD_BYTES: u64 = 256;
 
-/// An upper bound on the overhead of an entry, in bytes.
+/// An upper bound on the framing overhead of each entry in a WAL record, in bytes.
 const ENTRY_FRAME_BYTES: u64 = 16;
 
 /// The pending WAL writes of this member, and the health of its disk.
 #[derive(Default)]
 pub(super) struct DiskWatch {
-    /// The number of the oldest unsynced write, and for how many ticks it has been pending.
+    /// The sequence number of the oldest unsynced WAL write, and for how many ticks that write has been pending.
     waiting: Option<(u64, u32)>,
-    /// The commit index in the last write.
+    /// The commit index that the last WAL write recorded.
     commit_written: u64,
-    /// The number and the time of the last write.
+    /// The sequence number of the last WAL write, and the time at which it was queued.
     last_write: (u64, Duration),
     /// Whether the commit index needs a write of its own, because the log is idle.
     is_commit_due: bool,
@@ -30,12 +30,12 @@ pub(super) struct DiskWatch {
     is_stuck: bool,
     /// The bytes still available for entries while the disk counts as full; `None` otherwise.
     space: Option<u64>,
-    /// The number and size of each unsynced write. It is bounded like the WAL's queue.
+    /// The sequence number and size in bytes of each unsynced WAL write. The limits on the WAL queue also bound this list.
     unsynced: VecDeque<(u64, u64)>,
 }
 
 impl DiskWatch {
-    /// Creates the state of a disk whose log has this commit index.
+    /// Creates the initial state. `commit` is the commit index recovered from the WAL.
     pub(super) fn new(commit: u64) -> Self {
         Self {
             commit_written: commit,
@@ -45,8 +45,8 @@ impl DiskWatch {
 }
 
 impl Core {
-    /// Watches the disk; called once per tick. A leader whose disk does not respond transfers leadership: it could no
-    /// longer apply anything.
+    /// Checks for a stalled disk, once per tick. A leader with a stalled disk transfers leadership, because it can no longer
+    /// apply entries.
     pub(super) fn watch_disk(&mut self, now: Duration) {
         let oldest = self.pending_readies.oldest_write();
         // Count in ticks, so that a pause of the process is not mistaken for disk latency.
@@ -121,7 +121,7 @@ impl Core {
         self.disk.space.is_some()
     }
 
-    /// Returns whether entries with this many bytes can be written to the log, besides those that are being written.
+    /// Returns whether the disk has space for `bytes` of new entries, in addition to the WAL writes already queued.
     pub(super) fn has_log_space(&self, bytes: usize) -> bool {
         self.disk.space.is_none_or(|space| {
             let waiting: u64 = self.disk.unsynced.iter().map(|(_, bytes)| bytes).sum();

@@ -13,7 +13,7 @@ use crate::consensus::response::Refused;
 use crate::store::{CommandId, codec};
 
 impl Core {
-    /// Removes the commands of a follower that this leader has queued, appended or applied already.
+    /// Removes those of a follower's forwarded `commands` that this leader has already queued, appended or applied.
     pub(super) fn drop_duplicates(&mut self, from: MemberId, commands: &mut Vec<Forwarded>) {
         let sequences = || commands.iter().map(|command| command.id.sequence);
         let known = self.last_forwarded.get(&from).copied();
@@ -25,8 +25,8 @@ impl Core {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Below version 4, keep applied commands: an older follower that received one in a snapshot needs another
-                // entry to respond to its client.
+                // Below cluster version 4, append a command again even if it was applied. A follower on an older release may
+                // have received it only inside a snapshot, and needs a log entry to respond to its client.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {

@@ -36,14 +36,14 @@ impl Core {
         }
     }
 
-    /// Runs the ticks that are due at a member that does not lead. It campaigns if it has not heard from a leader.
+    /// Runs the Raft ticks that are due at a non-leader. This starts a campaign if the election timeout has expired.
     pub fn pass_time(&mut self, now: Duration) {
         let tick = self.settings.raft_tick();
         // Cap the elapsed time, so that a paused process reads the leader's queued messages before it campaigns.
         let earliest = now.saturating_sub(self.settings.heartbeat * 3 / 2);
         self.ticked_until = self.ticked_until.max(earliest);
 
-        // Check only once, because this depends on messages and on the disk, and not on the ticks below.
+        // Check once before the loop, because the result depends on messages and the disk, which ticks do not affect.
         let may_campaign = self.may_campaign();
         while !self.leads() && self.ticked_until + tick <= now {
             self.ticked_until += tick;
@@ -59,8 +59,9 @@ impl Core {
         }
     }
 
-    /// Ticks a member that may not campaign; returns false, as it did not campaign. A silent leader must still time out,
-    /// because the raft crate ignores vote requests until the election timeout is over.
+    /// Advances the election timer of a member that may not campaign. Always returns false, meaning that no campaign
+    /// started. The timer must keep running, because the raft crate ignores vote requests until the old leader has timed
+    /// out.
     fn wait_for_others(&mut self) -> bool {
         let raft = &mut self.raft.raft;
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
@@ -113,7 +114,7 @@ impl Core {
         due.into_iter().flatten().min()
     }
 
-    /// Returns when this member campaigns; none if it leads or may not campaign.
+    /// Returns the time at which this member will start an election, or `None` if it leads or may not campaign.
     fn campaigns_at(&self) -> Option<Duration> {
         let raft = &self.raft.raft;
         if self.leads() || !raft.promotable() || !self.may_campaign() {

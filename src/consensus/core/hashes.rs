@@ -51,7 +51,7 @@ impl Hashes {
         self.agreement
     }
 
-    /// Adds a hash of another member. Returns the new verdict.
+    /// Records another member's store hash, and returns whether this member's store now agrees with the majority.
     pub(crate) fn add_other(
         &mut self,
         member: MemberId,

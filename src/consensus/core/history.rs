@@ -9,12 +9,12 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor of the quota that gives the space always allowed for old versions, so that a nearly full store is not
-/// compacted after each write.
+/// Old versions may use the quota divided by this number (at most half of `LAG_BYTES`) without triggering a compaction for
+/// space. Otherwise a nearly full store would be compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// Bytes of old versions that do not count towards the quota alarm, because writes continue while a compaction is pending.
-/// Anything beyond counts, because a leader with other settings may never compact.
+/// Bytes of old versions that are exempt from the quota alarm, because writes continue while a compaction is pending. The
+/// exemption is limited, because a leader with different settings may never compact.
 const LAG_BYTES: usize = 64 << 20;
 
 /// Bytes of old versions above which a compaction is proposed without waiting for the next heartbeat.
@@ -26,7 +26,7 @@ impl Core {
         self.keeps_history = is_kept;
     }
 
-    /// Returns the revision at which to compact now, and logs it.
+    /// Returns the revision for an automatic compaction, if one is due, and logs the reason.
     pub(super) fn choose_compaction(&self, now: ClusterTime) -> Option<Revision> {
         if self.keeps_history {
             return None;
@@ -34,7 +34,7 @@ impl Core {
 
         self.applier.with_store(|store| {
             let keyspace = store.keyspace();
-            // Wait until the last compaction is swept, because the sizes still include the versions that it frees.
+            // Wait until the last compaction has freed its versions. Until then, the store's size still includes them.
             if !keyspace.is_swept_to(keyspace.compacted()) {
                 return None;
             }
@@ -69,8 +69,8 @@ impl Core {
         }
     }
 
-    /// Returns how many maintenance steps to propose. They free twice as many versions as were written since the last steps,
-    /// so that the sweep keeps up with any write rate and latency.
+    /// Returns how many maintenance steps to propose. The steps can free twice as many versions as were written since the
+    /// previous proposal, so that freeing compacted versions keeps up with any write rate and latency.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
@@ -93,7 +93,7 @@ impl Core {
     }
 }
 
-/// Returns whether old versions take more than half of the space that the current data leaves.
+/// Returns whether old versions use more than half of the quota that remains after subtracting the live data.
 fn is_near_quota(store: &Store, quota: u64) -> bool {
     let past = store.keyspace().past_bytes() as u64;
     let free = quota.saturating_sub(store.size().bytes as u64 - past);

@@ -34,8 +34,8 @@ pub(super) struct KnownEntries {
 }
 
 impl Core {
-    /// Delays this member's first vote, because the last record of its log was incomplete. A single voter has no peer to
-    /// wait for.
+    /// Delays this member's first vote, because its WAL ended in a torn record that it may have acknowledged. A sole voter
+    /// does not wait, because no peer could report lost entries to it.
     pub(super) fn abstain_for_now(&mut self, now: Duration) {
         if self.applier.configuration().voters.len() > 1 {
             let wait = self.settings.election_timeout() * ABSTENTION_TIMEOUTS;
@@ -48,8 +48,8 @@ impl Core {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
 
-    /// Logs that no leader can be elected because no reachable member has all committed entries. They were acknowledged, so
-    /// only an operator may give them up, by a restart that clears this member's record of them.
+    /// Logs that no leader can be elected because no reachable member has all committed entries. Only an operator may
+    /// abandon such acknowledged writes. Restarting this member does so, because it then forgets that entries are missing.
     pub(super) fn report_missing_entries(&mut self, now: Duration) {
         let (term, index) = self.known_entries.committed;
         if self.leader().is_some() || self.last_entry() >= (term, index) {

@@ -19,7 +19,7 @@ use crate::store::{Store, codec};
 /// The time between two checks whether a member is to be removed; each check removes one member at most.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Number of election timeouts that a leader that is to be removed waits for a successor.
+/// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
 /// Election timeouts without a leader after which a member believes a report that its data directory is a duplicate.
@@ -39,7 +39,7 @@ pub(super) struct PeerActivity {
     /// member may be needed to elect the leader that stores its URL, and a URL changed by an operator takes effect only when
     /// that member restarts.
     announced_urls: BTreeMap<MemberId, String>,
-    /// When this leader first saw each learner; its silence counts from then.
+    /// When this leader first saw each learner. It serves as the last contact until the learner sends a message.
     learners_since: BTreeMap<MemberId, Duration>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
@@ -80,8 +80,8 @@ impl PeerActivity {
         }
     }
 
-    /// Returns when another member was last heard from. A learner that was not heard from yet may still be starting: for it, the
-    /// time counts from when this leader first knew it.
+    /// Returns when member `id` was last heard from. A learner that has sent nothing yet may still be starting, so the time
+    /// at which this leader first saw it is returned instead.
     fn last_contact(&self, id: MemberId) -> Option<Duration> {
         let heard = self.last_heard.get(&id);
         heard.or_else(|| self.learners_since.get(&id)).copied()
@@ -316,7 +316,7 @@ impl Core {
         })
     }
 
-    /// Transfers leadership because the leader is to be removed: its successor removes it when the request is sent again.
+    /// Transfers leadership because this leader's own removal was requested. The new leader handles the retried request.
     fn transfer_leadership_to_leave(&mut self, now: Duration) {
         let since = *self.peer_activity.transfers_since.get_or_insert(now);
         if now.saturating_sub(since) < self.settings.election_timeout() * SUCCESSION_TIMEOUTS {
@@ -372,8 +372,9 @@ impl Core {
         members
     }
 
-    /// Records that the member `by` has the removal of this member on its disk. Returns whether the removal is confirmed:
-    /// this member's own log says the same, enough other members do, or it has no data to lose.
+    /// Records that member `by` reports this member's removal as durable. Returns whether the removal is confirmed. That
+    /// requires a removal entry in the local log, or reports from enough voters. A member that has applied nothing accepts
+    /// any report, because it has no data to lose.
     pub fn removed(&mut self, by: MemberId) -> bool {
         if self.removed {
             return true;
@@ -405,7 +406,8 @@ impl Core {
     /// Returns whether to believe a report from `by` that this process duplicates a member running elsewhere. `by` must be a
     /// voter, and this member must have been without a leader for some time.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Check the published status too: while it still names a leader, `led_since` is not the start of a leaderless period.
+        // Check the published status too, because it may lag behind Raft. While it still names a leader, `led_since` is the
+        // time when that leader took over, not the time when it was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader
@@ -413,7 +415,7 @@ impl Core {
             && self.applier.configuration().voters.contains(&by.get())
     }
 
-    /// Returns whether the log has the removal of this member, committed or not.
+    /// Returns whether the local log contains an entry that removes this member, committed or not.
     fn log_removes_this_member(&self) -> bool {
         let me = self.settings.member.get();
         !self.applier.configuration().contains(me)
@@ -424,7 +426,7 @@ impl Core {
                 .any(|entry| member_changes::removes(entry, me))
     }
 
-    /// Returns whether this member was removed, and no other member depends on it.
+    /// Returns whether this member's removal is confirmed, so that it can stop without harming the other members.
     pub fn is_removed(&self) -> bool {
         self.removed
     }

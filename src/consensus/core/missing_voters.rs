@@ -60,7 +60,7 @@ impl Core {
         !self.full_quorum.needs_new_term && self.full_quorum_size().is_none_or(has_responded)
     }
 
-    /// Records whether this leader hears from enough voters.
+    /// Checks whether this leader hears from a quorum that also counts the initial voters that have not joined.
     pub(super) fn watch_full_quorum(&mut self, now: Duration) {
         let size = self.full_quorum_size();
         let size = size.filter(|_| !self.applier.with_store(Store::is_forming));

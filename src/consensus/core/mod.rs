@@ -79,7 +79,7 @@ pub struct Core {
     snapshots: SnapshotSchedule,
     hashes: Hashes,
     hard_state: HardState,
-    /// Entries to propose together, at the leader.
+    /// The entries queued for the leader's next proposal batch.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
     /// The highest sequence number that each follower has forwarded in this term, at the leader.
     last_forwarded: BTreeMap<MemberId, u64>,
@@ -213,7 +213,7 @@ impl Core {
         Ok(core)
     }
 
-    /// Accepts a request of a client of this member.
+    /// Handles a request from one of this member's clients.
     pub(crate) fn accept(&mut self, request: DriverRequest, now: Duration) {
         match request {
             DriverRequest::Write(write) => self.write(write, now),
@@ -345,7 +345,7 @@ impl Core {
         }
     }
 
-    /// Handles a snapshot from the leader that is durable here; `store` was decoded from it.
+    /// Handles a snapshot from the leader after its file was synced to the local disk. `store` is the decoded snapshot.
     pub fn snapshot_received(&mut self, message: Message, store: Store, now: Duration) {
         if let Body::Raft(raft) = &message.body
             && raft.kind == RaftKind::Snapshot
@@ -386,7 +386,7 @@ impl Core {
         }
     }
 
-    /// Sets what the wall clock shows at the origin of this process's monotonic time.
+    /// Sets the wall-clock time that corresponds to zero on this process's monotonic clock.
     pub fn set_wall_clock(&mut self, at_origin: WallTime) {
         self.wall_clock = Some(at_origin);
     }
@@ -418,11 +418,11 @@ impl Core {
         }
     }
 
-    /// Returns whether the raft crate may be ticked: it may campaign, or it leads.
+    /// Returns whether this member leads or may start an election. Only then may the raft crate be ticked.
     ///
-    /// A member must not campaign before the snapshot being installed is on disk, because the raft crate
-    /// would read entries that the snapshot replaced, nor while committed entries are missing. The only voter leads as
-    /// soon as it campaigns, without a vote request that waits for its disk, so its whole log must be on disk before.
+    /// A member must not campaign while committed entries are missing from its log. It must also wait until a snapshot being
+    /// installed is on disk, because the raft crate would read entries that the snapshot replaced. A sole voter must first
+    /// sync its whole log, because it wins at once, without the sync that precedes a vote request.
     fn may_campaign(&self) -> bool {
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
         self.installing.is_none()
@@ -438,7 +438,7 @@ impl Core {
     pub fn unreachable(&mut self, member: MemberId) {
         self.raft.report_unreachable(member.get());
         if self.raft.raft.lead_transferee == Some(member.get()) {
-            // Abort the transfer, because it blocks writes and a transfer to another voter until it times out.
+            // Abort the leadership transfer. Otherwise it would block writes, and any other transfer, until it times out.
             self.raft.raft.abort_leader_transfer();
         }
     }
@@ -453,8 +453,8 @@ impl Core {
         self.raft.report_snapshot(member.get(), status);
     }
 
-    /// Records that a [`SnapshotJob`](snapshot_schedule::SnapshotJob) is done: the snapshot is durable and
-    /// has this size in bytes, or it failed.
+    /// Records the result of a [`SnapshotJob`](snapshot_schedule::SnapshotJob). `bytes` is the size of the durable snapshot,
+    /// or `None` if writing it failed.
     pub fn snapshot_written(&mut self, meta: SnapshotMeta, bytes: Option<u64>) {
         let Some(bytes) = bytes else {
             self.snapshots.record_failed();
@@ -476,7 +476,7 @@ impl Core {
         }
     }
 
-    /// Records that the file of the snapshot at `index` was found damaged: a follower needs it, so it is written again.
+    /// Schedules a rewrite of the snapshot at `index`, whose file was found damaged when a follower needed it.
     pub fn snapshot_damaged(&mut self, index: u64) {
         if index == self.raft.store().snapshot_meta().index {
             self.snapshots.request_again();
@@ -520,7 +520,7 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Returns whether this member leads.
+    /// Returns whether this member is the leader of its current term.
     pub fn leads(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }
@@ -530,7 +530,7 @@ impl Core {
         MemberId::new(self.raft.raft.leader_id)
     }
 
-    /// Returns this member's term.
+    /// Returns this member's current Raft term, which may not be on disk yet.
     pub fn term(&self) -> u64 {
         self.raft.raft.term
     }

@@ -12,8 +12,8 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// Minimum batch size at which a saturated leader delays the next batch until it is as large, because the same clients are
-/// likely to write again.
+/// Minimum size of a batch, in entries, after which a saturated leader lingers. It then briefly waits for an equally large
+/// next batch, because the same clients are likely to write again.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
@@ -27,7 +27,7 @@ const LINGER_MAX: Duration = Duration::from_millis(15);
 /// The recent batches of this leader.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// The newest batch, and those before it that fit in the window; oldest first.
+    /// The most recent batches, oldest first. `WINDOW_APPENDS` and `WINDOW_BYTES` limit them, but the newest is always kept.
     batches: VecDeque<Batch>,
     bytes: usize,
     committed: u64,
@@ -44,7 +44,7 @@ pub(super) struct Batch {
 }
 
 impl Pipeline {
-    /// Records a proposed batch.
+    /// Records a proposed batch, and forgets the oldest batches that no longer fit in the replication window.
     pub(super) fn push(&mut self, batch: Batch) {
         self.bytes += batch.bytes;
         while (self.bytes > WINDOW_BYTES || self.batches.len() >= WINDOW_APPENDS)
@@ -100,8 +100,8 @@ impl Pipeline {
         Some(last.proposed_at + hold)
     }
 
-    /// Returns how many appends may be in flight to a follower that has the log up to `matched`. One that is far behind gets
-    /// appends of the maximum size, and many of those would overflow its send queue.
+    /// Returns how many appends may be in flight to a follower whose log matches up to index `matched`. A follower that is
+    /// far behind gets a small window: its appends have the maximum size, and too many would overflow the send queue.
     pub(super) fn window(&self, matched: u64) -> usize {
         let follows = |oldest: &Batch| matched + oldest.entries as u64 >= oldest.last_index;
         if self.bytes <= WINDOW_BYTES && self.batches.front().is_some_and(follows) {

@@ -13,8 +13,8 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// Maximum wall-clock error of a deadline before the leader corrects it: more than the clocks of hosts
-/// usually differ.
+/// Maximum error in the stored offset between the cluster clock and wall time, above which the leader corrects the offset.
+/// It is larger than the usual clock skew between hosts.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -69,8 +69,8 @@ impl Core {
         }
     }
 
-    /// Stamps commands and queues them for proposal. A member that does not lead drops them; the sender sends
-    /// them to the new leader.
+    /// Timestamps commands and queues them for proposal. A non-leader drops them, and their sender retries with the new
+    /// leader.
     pub(super) fn queue_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if !self.leads() {
             return;
@@ -159,15 +159,15 @@ impl Core {
         }
     }
 
-    /// Queues an expiry if a deadline has passed, or a clock reading if none was written for
-    /// [`clock_written_every`](crate::consensus::Settings::clock_written_every).
+    /// Queues an expiry entry if a deadline has passed. Otherwise queues an entry that only records the cluster time, if no
+    /// timestamp was written for [`clock_written_every`](crate::consensus::Settings::clock_written_every).
     pub(super) fn propose_clock(&mut self, now: Duration) {
         if !self.has_log_space(0) {
             return;
         }
 
-        // Skip the deadlines that a proposed expiry already covers. Do not wait for it to be applied before handling later
-        // deadlines, because that takes long if the leader's disk is stalled.
+        // Skip the deadlines that an already proposed expiry entry covers. Handle later deadlines without waiting for that
+        // entry to be applied, which takes long if the leader's disk is stalled.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
@@ -222,8 +222,8 @@ impl Core {
         }
     }
 
-    /// Returns the wall time at which the cluster's clock read zero, if `stored` is off by more than
-    /// [`WALL_CLOCK_ERROR_MAX`].
+    /// Computes the wall time at which the cluster clock read zero. Returns `None` if the `stored` value is within
+    /// [`WALL_CLOCK_ERROR_MAX`] of the result, and so needs no correction.
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,
@@ -240,7 +240,7 @@ impl Core {
         (error > WALL_CLOCK_ERROR_MAX).then_some(WallTime::from_nanos(zero))
     }
 
-    /// Returns the clock's reading for an entry; never below that of an applied entry.
+    /// Returns the timestamp for a new entry. It is never earlier than the timestamp of an applied entry.
     pub(super) fn stamp(&self, now: Duration) -> ClusterTime {
         self.clock.read(now)
     }

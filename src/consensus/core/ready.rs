@@ -15,8 +15,8 @@ use crate::consensus::pending::ready::PendingReady;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
-    /// Returns the next work to do; none until there is another input. Call it until it returns none before passing the next
-    /// input.
+    /// Returns the next work for the driver, or `None` if there is nothing to do. Call it until it returns `None` before
+    /// passing the next input to the core.
     pub fn work(&mut self, now: Duration) -> Option<Work> {
         self.deliver();
         self.follow_leader(now);
@@ -51,7 +51,8 @@ impl Core {
     }
 
     /// Sends the responses and events of the entries just applied. Call it after dispatching the work's messages and writes,
-    /// because the client threads that it wakes compete for the CPU. Otherwise the next [`Core::work`] calls it.
+    /// because the client threads that it wakes compete for the CPU. If the call is omitted, the next [`Core::work`] makes
+    /// it.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
@@ -216,9 +217,9 @@ impl Core {
 
     /// Splits messages into those that may be sent at once, and those that wait until the `Ready` is on disk.
     ///
-    /// A leader's messages (`free`) are sent at once. Of the others (`persisted`), only heartbeat responses are, because they
-    /// do not depend on the log. Nothing is sent while a change of term or vote is unsynced: a sole voter leads at once, and
-    /// learners must not see a term that it would reuse after a crash.
+    /// A leader's messages (`free`) are sent at once. A non-leader's messages (`persisted`) wait, except for heartbeat
+    /// responses, which do not depend on the log. All messages wait while a change of term or vote is unsynced. This matters
+    /// for a sole voter, which leads at once: its learners must not see a term that it could reuse after a crash.
     fn split_messages(
         &mut self,
         (free, persisted): (Vec<eraftpb::Message>, Vec<eraftpb::Message>),
@@ -249,7 +250,7 @@ impl Core {
         typed.collect()
     }
 
-    /// Adds the messages that do not come from the raft crate, and the clock's reading to heartbeats.
+    /// Adds the queued messages that do not come from the raft crate to `work`, and timestamps the heartbeats.
     fn add_outgoing(&mut self, work: &mut Work, now: Duration) {
         work.messages.append(&mut self.outgoing);
 

@@ -10,19 +10,19 @@ use crate::store::Store;
 use crate::util::backoff::Backoff;
 use crate::wal::SnapshotMeta;
 
-/// Number of bytes of entries that make a snapshot due, however few the entries are: until it is taken the
-/// write-ahead log cannot be shortened.
+/// Log size in bytes that counts as enough for a snapshot, regardless of the number of entries. Only a snapshot lets the
+/// write-ahead log be truncated.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
 /// Log size required for a snapshot, as a multiple of the last snapshot's size and capped at [`LOG_BYTES_MAX`]. It balances
 /// replay time at a restart against the cost of encoding the whole store.
 const LOG_SHARE: u64 = 4;
 
-/// The divisor of the store's size that gives the amount of obsolete data at which a snapshot is due (at least
-/// [`LOG_BYTES_MAX`]). A restart would have to load that data into memory.
+/// A snapshot is due when the obsolete data on disk reaches the store's size divided by this number, and at least
+/// [`LOG_BYTES_MAX`]. A restart would have to load that overwritten or deleted data into memory.
 const OBSOLETE_SHARE: u64 = 5;
 
-/// Minimum number of bytes by which the store must shrink to trigger a snapshot. It must also have halved.
+/// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
 const SHRUNK_BYTES_MIN: u64 = 8 << 20;
 
 /// The delay between two attempts to shorten the log by a snapshot while the disk is full. New entries, such as deletes,
@@ -35,7 +35,7 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The longest retry delay after failed snapshots.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// A snapshot to encode and write on another thread than the driver's.
+/// A snapshot to encode and write on a background thread.
 pub struct SnapshotJob {
     /// The snapshot's index, term and configuration.
     pub meta: SnapshotMeta,
@@ -58,7 +58,7 @@ pub(crate) struct SnapshotSchedule {
     store_bytes: u64,
     /// The size of the store when the last snapshot was started.
     last_store_bytes: u64,
-    /// The callers that wait for a snapshot, each with the index that it must contain. Bounded by the requests of clients.
+    /// The clients that wait for a snapshot, each with the log index that the snapshot must cover. One item per request.
     waiting: Vec<(u64, oneshot::Sender<bool>)>,
     running: bool,
     /// The time at which the last snapshot was started.
@@ -117,8 +117,8 @@ impl SnapshotSchedule {
         self.store_bytes = store_bytes;
     }
 
-    /// Requests a snapshot that contains the entry `index`. `response` receives true when it replaces the log, and false if it
-    /// cannot be written.
+    /// Requests a snapshot that covers the log up to `index`. `response` receives true once the snapshot replaces those
+    /// entries, and false if the snapshot cannot be written.
     pub(crate) fn request_up_to(&mut self, index: u64, response: oneshot::Sender<bool>) {
         self.waiting.retain(|(_, response)| !response.is_closed());
         self.waiting.push((index, response));
@@ -129,7 +129,7 @@ impl SnapshotSchedule {
 
     fn respond(&mut self, up_to: u64, is_written: bool) {
         for (_, response) in self.waiting.extract_if(.., |(index, _)| *index <= up_to) {
-            // The caller may have stopped waiting.
+            // Ignore the error, because the caller may have stopped waiting.
             let _ = response.send(is_written);
         }
     }
@@ -144,7 +144,8 @@ impl SnapshotSchedule {
         self.is_damaged = true;
     }
 
-    /// Requests a snapshot to free space on a full disk, with backoff. It shortens the log, and omits deleted keys.
+    /// Requests a snapshot to free space on a full disk, with backoff. The snapshot omits deleted keys, and lets the log be
+    /// truncated.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
         let repeated = self.for_space.filter(|last| last.index == index);
         let earlier = repeated.map_or(0, |last| last.count);
@@ -223,7 +224,7 @@ impl SnapshotSchedule {
         entries > 0 && self.every.is_some_and(is_enough)
     }
 
-    /// Returns whether much of the last snapshot and of the log was since overwritten, deleted or compacted.
+    /// Returns whether much of the data in the last snapshot and the log has since been overwritten, deleted or compacted.
     fn is_obsolete(&self) -> bool {
         let shrunk = self.last_store_bytes.saturating_sub(self.store_bytes);
         let obsolete = (self.last_store_bytes + self.log_bytes).saturating_sub(self.store_bytes);
@@ -231,7 +232,7 @@ impl SnapshotSchedule {
             || obsolete >= LOG_BYTES_MAX.max(self.store_bytes / OBSOLETE_SHARE)
     }
 
-    /// Records that the snapshot is durable and has this size in bytes.
+    /// Records that the snapshot `meta` is durable. `bytes` is its file size.
     pub(crate) fn record_written(&mut self, meta: SnapshotMeta, bytes: u64) {
         self.running = false;
         self.failures = 0;
@@ -240,31 +241,31 @@ impl SnapshotSchedule {
         self.to_note = Some(meta);
     }
 
-    /// Records that the damaged file of the last snapshot was written again, with this size in bytes.
+    /// Records that the last snapshot's damaged file was rewritten. `bytes` is the new file size.
     pub(crate) fn record_rewritten(&mut self, bytes: u64) {
         self.running = false;
         self.failures = 0;
         self.last_bytes = bytes;
     }
 
-    /// Records that the snapshot failed; another is taken after a pause when one is due, or a follower needs one.
+    /// Records that writing a snapshot failed. It is retried after a delay if a snapshot is still due or requested.
     pub(crate) fn record_failed(&mut self) {
         self.running = false;
         self.failures = self.failures.saturating_add(1);
         self.respond(u64::MAX, false);
     }
 
-    /// Records that the snapshot is no longer needed.
+    /// Records that the snapshot job has ended, but a newer snapshot from the leader has superseded its result.
     pub(crate) fn record_outdated(&mut self) {
         self.running = false;
     }
 
-    /// Returns whether a follower needs a snapshot that this member could not write twice in a row.
+    /// Returns whether a snapshot is needed for a follower or for disk space, and the last two attempts to write it failed.
     pub(crate) fn is_stuck(&self) -> bool {
         self.failures >= 2 && self.is_needed
     }
 
-    /// Records that a snapshot from the leader replaced the store by one of this [size](total_bytes).
+    /// Records that the leader's snapshot was installed. `store_bytes` is the [size](total_bytes) of the new store.
     pub(crate) fn record_installed(&mut self, meta: &SnapshotMeta, store_bytes: u64) {
         self.last_index = meta.index;
         self.durable_index = meta.index;
@@ -288,7 +289,7 @@ impl SnapshotSchedule {
     }
 }
 
-/// Returns the size of a store with its history, in bytes: roughly that of its snapshot, and of its memory.
+/// Returns the size of a store including its history, in bytes. This approximates both its snapshot size and its memory use.
 pub(crate) fn total_bytes(store: &Store) -> u64 {
     let size = store.size();
     (size.bytes + size.event_bytes + store.count_audit_bytes()) as u64

@@ -54,7 +54,7 @@ impl Core {
     }
 }
 
-/// Returns the stamp of an entry: its leader's reading of the clock. The empty entry of a new leader has none.
+/// Returns the cluster time at which the leader proposed `entry`. The empty entry of a new leader has no timestamp.
 fn stamp_of(entry: &Entry) -> Option<ClusterTime> {
     match entry.kind {
         EntryKind::Command => codec::stamp_of(&entry.data),

@@ -11,7 +11,8 @@ impl Core {
         self.transfer_leadership_beyond(0);
     }
 
-    /// Tries to make `member` the leader. A leader transfers to it if it is reachable; a follower can only ask for itself.
+    /// Tries to make `member` the leader. A leader can transfer to any reachable voter. A follower can request leadership
+    /// only for itself.
     pub(super) fn request_leader(&mut self, member: MemberId) {
         if self.leads() {
             self.transfer_leadership_if(|id, _| id == member.get());

@@ -17,7 +17,7 @@ pub struct Recovered {
     pub is_end_incomplete: bool,
 }
 
-/// Work for the driver, in the order of the fields, except that `messages` may leave at once.
+/// Work for the driver, to be carried out in field order. The `messages` may be sent at once, without waiting for the disk.
 #[derive(Default)]
 pub struct Work {
     /// Messages to other members.
@@ -25,7 +25,7 @@ pub struct Work {
     /// A write for the disk; its number goes to [`Core::persisted`](super::Core::persisted) once it is
     /// synced.
     pub write: Option<WalWrite>,
-    /// A snapshot to encode and write on another thread than the driver's.
+    /// A snapshot to encode and write on a background thread.
     pub snapshot: Option<SnapshotJob>,
     /// The number of entries that were applied while this work was produced.
     pub applied: usize,

@@ -61,7 +61,7 @@ pub(super) struct Driver<O> {
     /// The time between two ticks of the core.
     pub(super) tick: Duration,
     pub(super) origin: Instant,
-    /// The WAL writes that are not on disk yet: number, and when it was queued. Bounded like [`WalQueue`].
+    /// The sequence number and enqueue time of each unsynced WAL write. The limits on [`WalQueue`] also bound this list.
     pub(super) unsynced: VecDeque<(u64, Duration)>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) slow_applies: LineLimit,
@@ -188,7 +188,7 @@ impl<O: Outbox> Driver<O> {
         *next_tick = (*next_tick + self.tick).max(now);
     }
 
-    /// Handles an input. Returns the result of [`Driver::run`] if the input ends it.
+    /// Handles one input. If the input ends the driver, returns the value that [`Driver::run`] should return.
     fn accept(&mut self, input: DriverInput, now: Duration) -> Option<Result<End, DriverError>> {
         match input {
             DriverInput::Requests(requests) => {
@@ -381,7 +381,7 @@ async fn run_others() {
     .await;
 }
 
-/// Takes `first` and the inputs behind it, up to [`BATCH_MAX`], and then reads the clock.
+/// Collects `first` and further queued inputs, up to [`BATCH_MAX`], and only then reads the clock.
 ///
 /// The order matters: a key's TTL must not start before its write arrived, and a message may carry the leader's clock. If the
 /// clock were read first and the thread were then preempted, keys would expire early.

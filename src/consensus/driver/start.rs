@@ -40,7 +40,7 @@ pub struct Start {
     pub(crate) keeps_history: bool,
 }
 
-/// The running driver. Dropping this does not stop it.
+/// A handle for stopping or awaiting the running driver. Dropping the handle does not stop the driver.
 pub struct Running {
     inputs: InputSender,
     ended: oneshot::Receiver<Result<End, DriverError>>,

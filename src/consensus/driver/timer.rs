@@ -30,11 +30,11 @@ pub(crate) struct Timer {
 }
 
 impl Timer {
-    /// Creates a timer for times since `origin`. Must be made on a tokio runtime.
+    /// Creates a timer whose deadlines are measured from `origin`. Must be called inside a tokio runtime.
     ///
     /// # Errors
     ///
-    /// The operating system refuses another open file.
+    /// The timerfd cannot be created, for example because the process is out of file descriptors.
     pub(crate) fn new(origin: Instant) -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let file = timerfd_create(TimerfdClockId::Monotonic, flags)?;

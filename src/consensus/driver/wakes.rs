@@ -38,7 +38,7 @@ pub(crate) enum Waiter {
     Stream,
 }
 
-/// The queue of pending wakeups of one client thread. It holds at most one for each time that a task waits.
+/// The queue of pending wakeups of one client thread. Each wait of a task adds at most one wakeup, which bounds the queue.
 #[derive(Default)]
 pub struct Wakes {
     collected: Mutex<Vec<(Waiter, Arc<Collected>)>>,

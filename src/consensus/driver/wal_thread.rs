@@ -1,8 +1,8 @@
 //! The thread that owns the write-ahead log.
 //!
-//! While a sync is under way the driver continues; the writes it queues meanwhile become one record and one
-//! sync. On a full disk a write waits until there is space; the core sees to it that this is rare. Any other failed write
-//! or sync ends the process: pages that the page cache dropped cannot be written again.
+//! The driver keeps running during a sync, and the writes that it queues meanwhile are merged into one record (group
+//! commit). On a full disk, a write waits for space. This is rare, because the core refuses entries that do not fit. Any
+//! other failed write or sync ends the process: the page cache may have dropped the dirty pages, so a retry is unsafe.
 //!
 //! When the log is idle or the member stops, the thread writes a *witness*: a record that proves that the records before it
 //! were synced. A write is never acknowledged if the log is no longer at its path.
@@ -20,14 +20,14 @@ use crate::consensus::input::{DriverInput, InputSender};
 use crate::consensus::metrics::{LineLimit, Metrics, SLOW_WRITE};
 use crate::wal::{Batch, Disk, StorageError, Wal, remove_old_snapshots};
 
-/// Number of bytes of entries that are gathered into one record.
+/// Size in bytes at which no further queued writes are merged into one WAL record.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Idle time after the last entries before a witness record marks them as synced. With the default heartbeat interval, the
-/// write of the commit index does so earlier, which saves a sync.
+/// commit index is written sooner and serves as the witness, which saves a sync.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.
@@ -35,12 +35,12 @@ pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 
 /// The queue of WAL writes, from the driver to the thread.
 ///
-/// The channel is unbounded; its content is not: proposals are bounded by their permits, messages of peers
-/// by those of their connections, and the raft crate by the size of what is uncommitted.
+/// The channel is unbounded, but its sources are limited. Proposals and peer messages each hold a semaphore permit, and the
+/// raft crate limits the size of uncommitted entries.
 pub(crate) type WalQueue = Sender<WalWrite>;
 
-/// Starts the thread. It ends when the driver drops the queue, or with [`DriverInput::DiskFailed`]. It measures its writes in
-/// `metrics`, in time since `origin`.
+/// Starts the WAL thread. It runs until the driver drops the queue, or until it reports [`DriverInput::DiskFailed`]. Writes
+/// are recorded in `metrics`, with times measured from `origin`.
 ///
 /// # Errors
 ///
@@ -219,8 +219,8 @@ pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u
 ///
 /// # Errors
 ///
-/// The batch could not be written or synced, see [`Wal::write`]; unless the disk is only full, the log must not be used
-/// afterwards.
+/// The batch could not be written or synced, see [`Wal::write`]. The write may be retried if the disk was full. After any
+/// other error, the log must not be used again.
 pub fn commit<D: Disk>(wal: &mut Wal<D>, batch: &Batch) -> Result<(), StorageError> {
     wal.write(batch, true)?;
     if let Some(meta) = batch.compact.as_ref().or(batch.reset.as_ref())

@@ -1,5 +1,5 @@
-//! The queue of membership changes at the leader: one at a time, each a change of the tree and of Raft's
-//! configuration in one entry.
+//! The leader's queue of membership changes, which are proposed one at a time. Each change is a single log entry that
+//! updates both the store and Raft's configuration.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,16 +14,17 @@ use crate::consensus::settings::scale_timeout;
 use crate::store::{CommandId, Store, codec};
 use crate::wal::Configuration;
 
-/// Number of changes that may wait at the leader; one more is refused with [`Refusal::Busy`].
+/// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// Time after one member is allowed to stop during which no other may. A replacement takes seconds, or does not happen.
+/// Maximum time for which a member that was allowed to stop for replacement blocks other members from stopping. A
+/// replacement takes only seconds, so after this time it is assumed to be abandoned.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 /// The response channel of a change.
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 
-/// The changes that wait at the leader.
+/// The leader's queue of membership changes.
 pub(crate) struct Changes {
     cluster: ClusterId,
     waiting: VecDeque<Waiting>,
@@ -32,7 +33,7 @@ pub(crate) struct Changes {
     proposed: Option<Proposed>,
 }
 
-/// A change that waits for its turn.
+/// A queued membership change that has not been proposed yet.
 struct Waiting {
     change: ClusterChange,
     responder: Option<ChangeResponder>,
@@ -58,11 +59,10 @@ pub(crate) struct Proposal {
     responder: Option<ChangeResponder>,
 }
 
-/// The leader's next step for its changes.
+/// The leader's next action for its queue of membership changes.
 pub(crate) enum Next {
     /// Wait, because no change can be proposed now.
     Wait,
-    /// Propose this entry.
     Propose(Box<Proposal>),
     /// Transfer leadership, because the leader is to be removed. The change stays in the queue.
     TransferLeadership,
@@ -226,8 +226,8 @@ impl Changes {
         });
     }
 
-    /// Completes the proposed change once the log is applied up to its index. It succeeds if `id`, the applied command, is
-    /// its own.
+    /// Completes the proposed change once the log is applied up to the change's index. The change succeeds only if `id`, the
+    /// id of the applied command, matches the proposal.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
@@ -266,7 +266,7 @@ fn depends_on_liveness(refusal: &Refusal) -> bool {
     )
 }
 
-/// Returns the refusal of a member that is not the leader.
+/// Returns the error with which a non-leader refuses a membership change. It names `leader`, if known.
 pub(crate) fn not_leader(leader: Option<&Member>) -> Refusal {
     Refusal::NotLeader {
         leader: leader.map(|leader| leader.peer_url.clone()),
@@ -318,7 +318,7 @@ pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes what [`encode`] made: the steps, and the bytes of the stamped command; none if it is not valid.
+/// Decodes the output of [`encode`] into the steps and the timestamped command. Returns `None` if `entry` is malformed.
 pub(crate) fn decode(mut entry: Bytes) -> Option<(Vec<Step>, Bytes)> {
     let count = entry.try_get_u8().ok()?;
     let mut steps = Vec::with_capacity(usize::from(count));
@@ -367,7 +367,7 @@ pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes)
     Some(())
 }
 
-/// Returns the stamped command in the data of a membership entry; none if that is not valid.
+/// Returns the timestamped command in the data of a membership entry, or `None` if the data is malformed.
 pub fn command_of(entry: Bytes) -> Option<Bytes> {
     decode(entry).map(|(_, stamped)| stamped)
 }

@@ -26,7 +26,7 @@ pub(crate) struct PendingReads {
     member: MemberId,
     timeout: Duration,
     retry_after: Duration,
-    /// The number of the last query; part of its context.
+    /// The sequence number of the last read-index query. It makes each query's context unique.
     queries: u64,
     /// Reads that are not part of a query yet.
     waiting: Vec<PendingRead>,
@@ -43,7 +43,8 @@ pub(crate) struct PendingReads {
     confirmed: Vec<(u64, Vec<PendingRead>)>,
 }
 
-/// The context of the newest query of each follower; the response to it covers the earlier ones.
+/// The context of each follower's newest read-index query. Responding to that query also confirms the follower's earlier
+/// ones.
 type Followers = BTreeMap<MemberId, Bytes>;
 
 struct PendingRead {
@@ -60,7 +61,6 @@ struct ReadIndexQuery {
 }
 
 impl PendingReads {
-    /// Creates an empty set of pending reads.
     pub(crate) fn new(settings: &Settings) -> Self {
         Self {
             member: settings.member,
@@ -96,7 +96,7 @@ impl PendingReads {
         self.needs_probe = true;
     }
 
-    /// Returns the round trip to a quorum, as the queries measured it.
+    /// Returns the round-trip time to a quorum, as measured by read-index queries.
     pub(crate) fn round_trip(&self) -> RoundTrip {
         self.round_trip
     }

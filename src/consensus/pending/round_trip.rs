@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-/// Length of a sampling window. A sample counts for one to two windows.
+/// Length of a sampling window. The estimate is the minimum over the current and the previous window.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// Latency, in round trips, from which disks or CPUs are the bottleneck.
+/// Latency, as a multiple of the network round trip, above which disks or CPUs are considered the bottleneck.
 const SATURATED_ROUND_TRIPS: u32 = 4;
 
-/// Maximum time for which a batch waits for the one before it.
+/// Maximum time for which a batch is delayed while the previous batch is unacknowledged.
 pub(crate) const HOLD_MAX: Duration = Duration::from_millis(10);
 
 /// The minimum recent round-trip time to a quorum.

@@ -17,16 +17,16 @@ use crate::consensus::metrics::Metrics;
 use crate::consensus::response::Position;
 use crate::store::{Event, Interest, Store, WatcherIndex};
 
-/// Number of events of the history that one response carries at most; a stream asks again for more.
+/// Maximum number of past events that one history search returns. A streaming watch searches again for the rest.
 const PAST_EVENTS_MAX: usize = 1_000;
 
 /// Number of events that a live watch may lag behind before it is ended; its client resumes at the next index.
 const LIVE_EVENTS_MAX: usize = 1024;
 
-/// Number of long polls that receive an event at a time.
+/// Maximum number of long polls to which an event is delivered before the driver handles other inputs.
 const SLICE: usize = 128;
 
-/// The live watches.
+/// The v2 watches of this member that wait for future events.
 pub(crate) struct Subscriptions {
     index: WatcherIndex<Subscriber>,
     next_id: u64,
@@ -40,7 +40,7 @@ struct Subscriber {
 }
 
 impl Subscriptions {
-    /// Creates an empty set. A dropped watch reports itself to `tasks`.
+    /// Creates an empty set of watches. When a watch is dropped, it queues its own removal through `tasks`.
     pub(crate) fn new(tasks: WatchTasks, metrics: Arc<Metrics>) -> Self {
         Self {
             index: WatcherIndex::default(),
@@ -50,8 +50,8 @@ impl Subscriptions {
         }
     }
 
-    /// Starts a watch: the events of the history since `since`, and a queue for later ones. No event can
-    /// be missed between the two, because the caller is the thread that applies.
+    /// Starts a watch, and returns the past events from index `since` with a queue for future events. No event can be missed
+    /// in between, because this runs on the thread that applies entries.
     pub(crate) fn subscribe(
         &mut self,
         store: &Store,
@@ -94,7 +94,7 @@ impl Subscriptions {
         batch_wakeups(Waiter::LongPoll, || self.send_slice(delivery));
     }
 
-    /// Wakes the idle watches so that they check their caller's rights. The others do so with their next event.
+    /// Wakes idle watches so that they recheck their client's permissions. Busy watches recheck with their next event.
     pub(crate) fn notify_rules_changed(&self) {
         batch_wakeups(Waiter::Stream, || {
             for Subscriber { events, .. } in self.index.subscribers() {

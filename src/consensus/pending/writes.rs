@@ -1,7 +1,7 @@
 //! The writes that this member accepted and that have no response yet.
 //!
-//! A write is forwarded to the leader, and again after a change of leader or a timeout; by its id the leader appends it
-//! once, and the store applies it once. It gets its response when this member has applied it.
+//! A write is forwarded to the leader, and retried after a leader change or a timeout. The leader and the store both
+//! deduplicate retries by command id. The client gets its response once this member has applied the write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,7 +41,6 @@ struct PendingWrite {
 }
 
 impl PendingWrites {
-    /// Creates an empty set of pending writes.
     pub(crate) fn new(settings: &Settings) -> Self {
         let next = settings.first_id();
         Self {
@@ -87,8 +86,8 @@ impl PendingWrites {
             .collect()
     }
 
-    /// Returns the writes that have to be sent again: those not sent in this term, and at a follower those sent
-    /// [`FORWARD_RETRY`] ago.
+    /// Returns the writes to retry, which are those not yet sent in `term`. A follower also retries writes that have had no
+    /// response for at least [`FORWARD_RETRY`].
     pub(crate) fn take_retries(&mut self, term: u64, leads: bool, now: Duration) -> Vec<Forwarded> {
         let member = self.member;
         let is_due = |write: &PendingWrite| match write.sent {
@@ -114,7 +113,8 @@ impl PendingWrites {
         }
     }
 
-    /// Removes the write with this id, whose entry was applied; none if it is not pending here.
+    /// Removes the pending write `id` after its entry was applied, and returns its responder. Returns `None` if the write is
+    /// not pending at this member.
     pub(crate) fn take(&mut self, id: CommandId) -> Option<Responder> {
         if id.member != self.member {
             return None;

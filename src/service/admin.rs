@@ -1,4 +1,5 @@
-//! Operations for callers with [`Need::ChangeCluster`](crate::access::Need), which is checked when they are identified.
+//! Administrative operations. They require [`Need::ChangeCluster`](crate::access::Need), which the request handler checks
+//! when it authenticates the caller.
 
 use super::v3::V3Error;
 use super::{Refused, Service, ServiceError};
@@ -12,7 +13,7 @@ const NAME_NEEDS_VERSION: &str = "not a valid name below cluster version 5: use 
                                   or upgrade all members, and run etcdctl cluster-version raise";
 
 impl Service {
-    /// Commits a change of users or roles. Returns whether it created one.
+    /// Commits a change of users or roles. Returns whether a new user or role was created.
     pub(crate) async fn change_access(&self, change: Change) -> Result<bool, ServiceError> {
         if matches!(change, Change::Disable) && self.registrar.is_some() {
             return Err(ServiceError::Access(Refusal::Invalid(

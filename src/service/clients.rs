@@ -55,7 +55,8 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Always include an expiry, so that an older cluster refuses the change instead of ignoring the limit.
+            // Send the terms whenever an expiry is set, even below cluster version 5. Such a cluster then refuses the
+            // change, instead of enrolling a client that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,
@@ -78,8 +79,8 @@ impl Service {
         Ok(self.registrar()?.tls.export_cas()?)
     }
 
-    /// Updates a client's record from the certificate that it presents. This recovers CAs that a restore has lost, confirms
-    /// that a renewed certificate was delivered, and fills in a missing public key.
+    /// Updates a client's enrolment from the certificate that it presents. This records which CAs the client has, in case a
+    /// restore lost that information. It also marks a renewed certificate as delivered, and fills in a missing public key.
     pub(crate) async fn record_certificate(
         &self,
         key: KeyId,

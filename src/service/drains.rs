@@ -30,7 +30,7 @@ pub(crate) enum DrainMode {
     Wait,
     /// The member responds with [`Verdict::Wait`] at once.
     Try,
-    /// The host is drained anyway.
+    /// The host is drained without waiting, even if that takes a service down.
     Force,
 }
 

@@ -20,7 +20,8 @@ use crate::store::Store;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Service {
-    /// Removes the records and the reboot lock of the host with this name or machine id. Returns whether it had any.
+    /// Removes the rollout records, drains and reboot lock of the host with this name or machine id. Returns whether
+    /// anything was removed.
     pub(crate) async fn evict(&self, name: &str, view: &View) -> Result<bool, RecordError> {
         if self.is_member_name(name) && self.hosts().get(name).is_some() {
             return self.evict_namesake(name, view).await.map(|()| true);
@@ -55,8 +56,8 @@ impl Service {
 
     /// Periodically removes leftover records while this member is the leader. Returns immediately without managed TLS.
     ///
-    /// Records are left over if a revocation was interrupted, raced with the host's last request, or was made by 0.2.0. That
-    /// release also registered clients in rollouts.
+    /// A revoked host's records are left over if the revocation was interrupted, raced with the host's last request, or was
+    /// made by oxetcd 0.2.0. That release also registered enrolled clients in rollouts, and those records are removed too.
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {

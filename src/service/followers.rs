@@ -22,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_millis(700);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The largest number of followers in a response.
+/// The maximum number of pending followers listed in one response.
 const PENDING_MAX: usize = 100;
 
 /// A state hook that watches announced keys, taken from a trusted host report.
@@ -105,7 +105,8 @@ fn find_progress(
         }
 
         if heard.is_silent() {
-            // Mark the result as incomplete if this member was down recently, because it may just have missed the heartbeats.
+            // Mark the result as incomplete if this member was down recently. The host may only seem silent because this
+            // member missed its heartbeats.
             lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
             continue;
         }

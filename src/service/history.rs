@@ -1,4 +1,4 @@
-//! The history, and atomic changes of prefixes. The caller of each operation has waited for a barrier.
+//! Reads of the change history, and atomic updates of key prefixes. Callers must wait for a read barrier first.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
 use crate::store::{HistoryCommand, HistoryOrder, Store};
 
-/// Maximum proposals of a command that passes the local check but is refused when applied.
+/// Maximum attempts to commit a command that passes the local check but is refused when applied.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The limit on concurrent prefix comparisons and history searches.
@@ -40,7 +40,7 @@ impl From<Refused> for HistoryFailure {
 }
 
 impl Service {
-    /// Returns records of the history, as [`Store::read_history`] does.
+    /// Returns entries of the change history, by running [`Store::read_history`] on another thread.
     pub(crate) async fn read_history(
         &self,
         caller: Principal,
@@ -52,7 +52,7 @@ impl Service {
             .await
     }
 
-    /// Compares prefixes with the keys that they are to have.
+    /// Returns the changes needed to make the stored keys match `wanted`, without applying them.
     pub(crate) async fn diff_keys(
         &self,
         caller: Principal,
@@ -62,7 +62,7 @@ impl Service {
             .await
     }
 
-    /// Returns the keys from which a host takes its hooks.
+    /// Returns the keys under the queried prefixes, from which a host loads its hook definitions.
     pub(crate) async fn read_hook_keys(
         &self,
         caller: Principal,
@@ -72,11 +72,12 @@ impl Service {
             .await
     }
 
-    /// Fails if this member's log crosses a network without verified TLS, where a stranger could add a hook to it.
+    /// Fails if this member reaches any peer over a network without verified TLS. An attacker on that network could inject a
+    /// hook definition into the Raft log.
     pub(crate) fn check_peers(&self, own_name: &str, tls: &Connector) -> Result<(), ChangeRefusal> {
         let store = self.applied().store.clone();
 
-        // Accept loopback, because members prove their keys to each other, and the traffic stays on this host.
+        // Accept loopback without TLS, because members authenticate each other by key, and the traffic stays on this host.
         let is_safe = |peer: Address| peer.is_loopback() || tls.is_verifying(&peer);
         for other in store.members().filter(|other| other.name != own_name) {
             if !Address::parse(&other.peer_url).is_ok_and(is_safe) {
@@ -110,7 +111,7 @@ impl Service {
             order,
         };
 
-        // Hash the whole command, so that reusing a key with another caller or command counts as a new request.
+        // Hash the whole command, so that an idempotency key reused by another caller or command counts as a new request.
         command.token = hash::wide(&encode_history_command(&command));
         let encoded = encode_history_command(&command);
         let command = Arc::new(command);

@@ -1,5 +1,5 @@
-//! Enrolment and revocation of hosts. Callers of [`Service::add_client`] and [`Service::change_hosts`] need
-//! [`Need::ChangeCluster`](crate::access::Need), which is checked when they are identified.
+//! Enrolment and revocation of hosts. [`Service::add_client`] and [`Service::change_hosts`] require
+//! [`Need::ChangeCluster`](crate::access::Need), which the request handler checks when it authenticates the caller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -37,13 +37,13 @@ const ENROLMENTS: Rate = Rate {
     interval: Duration::from_millis(100),
 };
 
-/// The rate limit for updates to an enrolled key's record. It applies per key, so that no host can starve the others.
+/// The rate limit for updates to an existing enrolment. It applies per host key, so that no host can starve the others.
 const UPDATES: Rate = Rate {
     burst: 16,
     interval: Duration::from_secs(10),
 };
 
-/// The maximum delay between a key losing its rights and its connections being closed. Its requests fail immediately.
+/// The maximum delay before the connections of a host that has lost access are closed. Its requests fail immediately.
 const CLOSE_DELAY: Duration = Duration::from_millis(200);
 
 /// How long this member waits to apply an enrolment that another member has just committed.
@@ -55,16 +55,16 @@ pub(super) struct Registrar {
     pub(super) uses: Uses,
     pub(super) administration: Administration,
     activity: Mutex<Activity>,
-    /// A value whose change makes open connections recheck their rights. It holds the number of withdrawals, the number of
-    /// secret replacements, whether access control is on, and the expired keys.
+    /// A value whose change makes open connections recheck their access. Its fields are: how often a host has lost access,
+    /// how often the peer secrets were replaced, whether access control is on, and the expired host keys.
     epoch: watch::Sender<(u64, u64, bool, Vec<KeyId>)>,
 }
 
 /// The hosts' last check-ins and rate limiter state.
 #[derive(Default)]
 struct Activity {
-    /// When each key last checked in, here or through a follower. For a key that has not checked in, the time at which
-    /// another key first requested its name.
+    /// When each host key last checked in, directly or through a follower. If a host has never checked in, this is the time
+    /// at which another host first tried to enrol under its name.
     heard: BTreeMap<KeyId, Instant>,
     /// When each rate limiter allows a full burst again. Each enrolled key has its own entry; new enrolments share `None`.
     refilled_at: BTreeMap<Option<KeyId>, Instant>,
@@ -130,7 +130,7 @@ pub(crate) enum HostError {
     Unprotected,
     #[error("too many enrolments, or changes of this host; try again")]
     TooFast,
-    /// Another change was committed first.
+    /// A conflicting change of the enrolled hosts was committed first.
     #[error("{0}")]
     Overtaken(String),
     #[error(transparent)]
@@ -209,7 +209,8 @@ impl Service {
             .unwrap_or_default()
     }
 
-    /// Returns the name and the enrolment of the host with this key, if this member may serve it.
+    /// Returns the name and enrolment of the host with this key. Fails if the key is unknown or no longer valid, if the host
+    /// has none of the current CAs, or if access control is off.
     pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
         let hosts = self.hosts();
         let (name, host) = hosts.find_record(key)?;
@@ -344,7 +345,8 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // Record the check-in despite the refusal, so that a live host does not lose its name.
+                // Record the check-in despite the refusal. Otherwise the host would seem silent, and another could take its
+                // name.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
@@ -368,8 +370,8 @@ impl Service {
         Ok(checked.and_then(Result::err))
     }
 
-    /// Records a new join token that an enrolled worker presents. The token's role does not matter, because any token would
-    /// let the worker enrol again.
+    /// Records a new join token that an enrolled worker presents. Tokens of every role are recorded, because a revoked
+    /// worker could use any of them to enrol again.
     async fn record_later_token(&self, key: KeyId, claims: Claims) -> Result<(), HostError> {
         let Claims {
             id,
@@ -391,8 +393,9 @@ impl Service {
         self.commit(&change).await
     }
 
-    /// Finds the enrolment of a host that checks in. If the record lacks a current CA, as after restoring a backup from before
-    /// a secret rotation, an endorsement from such a CA is accepted instead.
+    /// Finds the enrolment of a host that checks in. The enrolment may list no current CA, for example after restoring a
+    /// backup from before a secret rotation. The host is then still accepted if it presents an endorsement from a current
+    /// CA.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
         let key = application.key;
         let tls = &self.registrar()?.tls;
@@ -493,7 +496,8 @@ impl Service {
         Ok(())
     }
 
-    /// Checks that a revoked host cannot come back once it is forgotten.
+    /// Fails if forgetting the revoked host `name` would let it enrol again, for example with a join token that is still
+    /// valid.
     pub(crate) fn check_forgettable(&self, name: &str) -> Result<(), HostError> {
         let hosts = self.hosts();
         let Some(host) = hosts.get(name).filter(|host| host.is_revoked) else {

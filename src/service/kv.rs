@@ -6,10 +6,10 @@ use crate::access::{Author, Principal};
 use crate::consensus::V2Written;
 use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
-/// Maximum number of proposals of one write while the access rules keep changing.
+/// Maximum attempts to commit one write. It is retried when the access rules change before it is applied.
 const ATTEMPTS_MAX: u32 = 5;
 
-/// The result of an operation, with the indices and the time that belong to it.
+/// The result of an operation, with the store index, Raft position and cluster clock needed to build the response.
 pub(crate) struct Response<T> {
     pub(crate) value: T,
     pub(crate) position: Position,
@@ -42,9 +42,9 @@ impl Service {
 
     /// Commits a write or a transaction, and redacts the result for the caller.
     ///
-    /// The command carries the rules that authorized it. If they are outdated when it is applied, it has no effect, and is
-    /// authorized and proposed again. The same happens if the history has begun to track its key in the meantime.
-    /// `author` is called only for tracked keys.
+    /// The command identifies the access rules under which it was authorized. If the rules change before it is applied, it
+    /// has no effect, and is authorized and proposed again. The same happens if the change history starts tracking its key
+    /// in the meantime. `author` is called only for tracked keys.
     pub(crate) async fn write(
         &self,
         caller: &Principal,
@@ -64,8 +64,8 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the rules have changed, return `RulesChanged` instead of a denial, so that the client retries:
-                // its credentials may not have been read under the earlier rules.
+                // If the access rules changed since the last attempt, return `RulesChanged` instead of a denial, so that the
+                // client retries. The earlier rules may not have required a login, so its credentials may have been ignored.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

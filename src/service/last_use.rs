@@ -35,7 +35,7 @@ impl Uses {
         used.connections.clone()
     }
 
-    /// Returns the keys whose last use falls in a later period than the recorded use. Forgets keys that belong to no host.
+    /// Returns the host keys whose replicated last-use time is out of date. Stops tracking keys that belong to no host.
     fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
         let mut unrecorded = Vec::new();
         self.lock().retain(|key, used| {
@@ -73,7 +73,7 @@ impl Uses {
 }
 
 impl Service {
-    /// Marks a key as in use, until the result is dropped.
+    /// Marks a host key as in use until the returned guard is dropped.
     pub(crate) fn begin_use(&self, key: KeyId) -> Option<Arc<()>> {
         Some(self.registrar().ok()?.uses.open(key, unix_time()))
     }

@@ -1,7 +1,7 @@
-//! Client operations, independent of the protocol. A handler identifies the caller and translates; the rules are here.
+//! Protocol-independent client operations. Request handlers only authenticate the caller and translate the wire format.
 //!
 //! - `kv`: authorized reads, writes and transactions.
-//! - `renewals`: the announced keys of a host, in one entry.
+//! - `renewals`: renewal of all of a host's announced keys in one log entry.
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
 //! - `history`: the history of changes, and atomic changes of prefixes.
@@ -9,11 +9,19 @@
 //! - `clients`: the certificates of enrolled clients.
 //! - `last_use`: the time at which each enrolled key was last connected.
 //! - `passwords`: hashing, and the cache of verified passwords.
-//! - `records`: rollouts and drains. `bystanders`: the clients that take no part in them. `reboot_lock`: its holders.
-//! - `drains`: the requests that begin and end them. `coordination`: the decisions of the leader, from cluster version 6 on.
-//! - `rollout_rights`: who may see a rollout. `turn_watch`: waiting for a turn. `returns`: the end of a host's time out.
-//! - `observations`: the reports as the coordinator sees them. `followers`: waiting for them. `output`: that of failed steps.
-//! - `names`: hosts that share a name. `eviction`: what a forgotten or revoked host loses.
+//! - `records`: the replicated records of rollouts and drains.
+//! - `bystanders`: enrolled clients, which take no part in rollouts.
+//! - `reboot_lock`: listing and removal of the reboot lock's holders.
+//! - `drains`: the requests that begin and end drains.
+//! - `coordination`: the leader's rollout and drain decisions, from cluster version 6 on.
+//! - `rollout_rights`: who may see a rollout.
+//! - `turn_watch`: long polls from hosts that wait for their turn.
+//! - `returns`: detection of hosts that are back in service after a drain or reboot.
+//! - `observations`: host reports, converted to input for the coordinator.
+//! - `followers`: waiting for the hooks that watch a service announcement.
+//! - `output`: the command output of failed rollout steps.
+//! - `names`: hosts that share a name.
+//! - `eviction`: cleanup after a host is forgotten or revoked.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
 
@@ -85,7 +93,6 @@ pub(crate) struct Service {
 /// The failure of a client operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
-    /// The caller lacks a permission.
     #[error("permission denied")]
     Denied,
     /// The store refused the operation.
@@ -132,7 +139,7 @@ impl Clock {
 }
 
 impl Service {
-    /// Creates the service of the member behind `handle`.
+    /// Creates the service for a member without managed TLS.
     pub(crate) fn new(handle: Handle, limits: V3Limits) -> Arc<Self> {
         Self::with_tls(handle, limits, None)
     }
@@ -163,7 +170,6 @@ impl Service {
         self.handle.barrier()
     }
 
-    /// Returns whether access control is enabled.
     pub(crate) fn has_access_control(&self) -> bool {
         self.applied().store.access().enabled
     }
@@ -183,7 +189,7 @@ impl Service {
         Clock::read(&self.applied())
     }
 
-    /// Locks the applied state for reading, for status and metrics. It checks no permission: never serve keys from it.
+    /// Read-locks the applied state, for status and metrics. This bypasses access control, so never use it to serve keys.
     pub(crate) fn applied(&self) -> RwLockReadGuard<'_, AppliedState> {
         self.handle.applied()
     }
@@ -213,7 +219,7 @@ impl Service {
     }
 }
 
-/// Returns the seconds since 1970.
+/// Returns the Unix time in seconds.
 pub(crate) fn unix_time() -> u64 {
     wall_clock().as_nanos() / 1_000_000_000
 }

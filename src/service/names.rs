@@ -11,8 +11,9 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The maximum time that a turn's previous holder must be silent before a step that takes no service down may proceed.
-/// The cap is needed because a very late request from that holder makes its successor look like a clone.
+/// Upper limit on how long a turn's previous holder must be silent before a harmless step (one that takes no service down)
+/// may proceed. The limit is needed because a long-delayed request from the old daemon makes a restarted one look like a
+/// clone.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The tolerance when comparing a daemon's uptime with the age of a turn. It covers delayed grants and clock skew.
@@ -21,7 +22,8 @@ const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 /// The host that a request comes from.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
-    /// The daemon process that sent the request. `None` for members, which cannot have clones, clients and 0.2.0 daemons.
+    /// The daemon process that sent the request. It is `None` for clients and for oxetcd 0.2.0. It is also `None` for
+    /// members, because they cannot have clones.
     pub(crate) instance: Option<Instance>,
 }
 
@@ -102,7 +104,7 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Require no silence, because the unfinished change on the sender's disk shows that it held the turn.
+        // Do not wait for the holder to go silent: an unfinished change on the sender's disk shows that it held the turn.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
@@ -113,7 +115,8 @@ pub(super) async fn fence_copies(
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // If clones exist, let only the hook that held the turn end it, because the silent holder may be another machine.
+    // If the host has clones, accept only a step from the hook that held the turn. The silent holder may be a different
+    // machine with the same name.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));

@@ -56,8 +56,8 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
     }
 }
 
-/// Returns the state hooks in all reports. A hook from an unauthenticated sender can make a wait for a change fail, but
-/// cannot trigger an undo.
+/// Returns the state hooks in all host reports. A hook from an unauthenticated sender is marked as untrusted. Its failure is
+/// reported to clients that wait for a change, but cannot trigger an undo.
 pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let mut observed = HookReports {
         is_incomplete: reports.may_lack_hosts(store),
@@ -101,7 +101,7 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                 });
 
         let host = ReportedHooks {
-            // Disregard silence if this member was down recently, because it may just have missed the heartbeats.
+            // Do not mark the host as silent if this member was down recently and may have missed its heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
             hooks: hooks.collect(),
             source,

@@ -215,7 +215,7 @@ impl Survey<'_> {
         progress
     }
 
-    /// Returns whether the leader has yet to create the record of a change.
+    /// Returns whether the leader has yet to create the record that tracks the rollout outcome of `change`.
     fn awaits_leader(&self, change: &KeyChange, scopes: &[KeyScope]) -> bool {
         let is_new = change.id > self.state.last_change && !change.is_legacy;
         is_new && scopes.iter().any(|scope| change.is_watched_by(scope))
@@ -297,7 +297,7 @@ fn find_readable_change(
     })
 }
 
-/// Lists the hooks of a change as they were when its outcome became final.
+/// Lists each hook's result for a key change, as recorded when the change's outcome became final.
 fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     let mut results = BTreeMap::new();
 
@@ -317,7 +317,7 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes the results that only say that a hook's definition was loaded, if the hook itself also has a result.
+/// Removes a "definition loaded" result if the same hook also has a result of its own.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

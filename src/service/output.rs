@@ -121,7 +121,8 @@ async fn add_output(
         return;
     }
 
-    // Withhold the output if the state was redacted, because the caller then cannot read every key of the hook.
+    // Withhold the output if the halt's state digest was redacted, which means that the caller cannot read all of the hook's
+    // keys.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -178,8 +179,8 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // Show an unproven step's output only to root: any local user could have sent the step, omitting the keys that
-    // the user may not read.
+    // If the step's sender was not authenticated, show the output only to root. Any local user could have forged the step
+    // with a shorter key list, to see output about keys that the user may not read.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

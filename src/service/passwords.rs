@@ -41,7 +41,7 @@ pub(crate) struct Passwords {
     running: Mutex<HashMap<Login, Weak<Verification>>>,
     /// The cache of verified passwords, by user name.
     verified: Mutex<HashMap<String, Verified>>,
-    /// Secret keys of this process, for [`Passwords::digest`].
+    /// Random per-process hash keys for [`Passwords::digest`].
     keys: [RandomState; 2],
 }
 
@@ -77,7 +77,7 @@ impl Passwords {
     ///
     /// # Errors
     ///
-    /// [`Busy`].
+    /// [`Busy`]: no hashing permit became available in time.
     pub(crate) async fn hash(&self, password: String) -> Result<String, Busy> {
         let hash = move || {
             let salt = SaltString::generate(&mut OsRng);
@@ -94,7 +94,7 @@ impl Passwords {
     ///
     /// # Errors
     ///
-    /// [`Busy`].
+    /// [`Busy`]: no hashing permit became available in time.
     pub(crate) async fn verify(
         &self,
         name: &str,
@@ -121,7 +121,7 @@ impl Passwords {
         *Box::pin(verification.get_or_init(verify)).await
     }
 
-    /// Returns the running verification of a login, or a new one.
+    /// Returns the shared result for `login`, so that identical concurrent logins compute only one hash.
     fn join_verification(&self, login: Login) -> Arc<Verification> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(verification) = running.get(&login).and_then(Weak::upgrade)

@@ -31,7 +31,7 @@ impl Service {
         named.collect()
     }
 
-    /// Removes the holders that `is_selected` selects. Returns whether there were any.
+    /// Releases the reboot lock for each holder that matches `is_selected`. Returns whether any holder matched.
     pub(super) async fn free_reboot_lock(
         &self,
         is_selected: impl Fn(&RebootHolder) -> bool,

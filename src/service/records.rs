@@ -85,8 +85,8 @@ impl Service {
         Ok(host_drains)
     }
 
-    /// Catches up with the leader if this member's records are behind revision `after`; only then is a quorum needed. Call it
-    /// before [`Service::wait_for_drains`].
+    /// Waits for a read barrier if this member's records are older than revision `after`. Otherwise it needs no quorum. Call
+    /// it before [`Service::wait_for_drains`].
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
             self.barrier().await?;
@@ -102,7 +102,7 @@ impl Service {
         after: u64,
         limit: Duration,
     ) -> OwnRecords {
-        // Also end the wait if `after` is ahead of the records, because it then predates a restore.
+        // Also end the wait if `after` exceeds the current revision, which means that a restore has reset the revision.
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
@@ -173,7 +173,8 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // Check both kinds of permission gap, because the host reports the gap of only one of its keys.
+                    // With several keys, check for both an unreadable key and unreadable keys below it. The host reports the
+                    // missing permission for only one key, and the other keys may lack a different one.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -262,7 +263,7 @@ impl Service {
         response.news = Some(news);
     }
 
-    /// Releases everything with which a host blocks other hosts. Returns whether the records changed.
+    /// Releases everything that `host` holds and other hosts wait for. Returns whether the records changed.
     pub(crate) async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
         let store = self.read_latest().await?;
         let change = Change::ReleaseHost {
@@ -308,7 +309,7 @@ impl Service {
         Ok(self.coordinate(&request).await?.response)
     }
 
-    /// Removes the registrations, drains and instances of a host. Returns whether it had any.
+    /// Removes a host's hook registrations, drains and service instances. Returns whether anything was removed.
     pub(super) async fn forget_records(&self, host: &str) -> Result<bool, RecordError> {
         let has_records = self.applied().store.records().has_host(host);
         if has_records {
@@ -318,12 +319,12 @@ impl Service {
         Ok(has_records)
     }
 
-    /// Returns the revision of the records as this member has applied them.
+    /// Returns the revision of the rollout and drain records in this member's local store.
     pub(crate) fn records_revision(&self) -> u64 {
         self.applied().store.records().revision()
     }
 
-    /// Commits a change to the records. Call it after a read barrier. A change without effect is not written to the log.
+    /// Commits a change to the rollout and drain records. Call it after a read barrier. A no-op is not written to the log.
     pub(crate) async fn change_records(&self, change: &Change) -> Result<Response, RecordError> {
         Ok(self.commit_change(change).await?.response)
     }
@@ -361,7 +362,7 @@ impl Service {
         let verdict = match written.await?.result {
             Ok(_) => Verdict::Accepted,
             Err(_) if self.applied().store.has_coordinator() => return Ok(None),
-            // Make the caller retry, because the next attempt's trial run finds the reason for the refusal without a write.
+            // Make the caller retry. The dry run above then reports why the change is refused, without another write.
             Err(_) => Verdict::Outdated,
         };
         Ok(Some(Committed {

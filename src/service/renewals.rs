@@ -18,7 +18,8 @@ impl Service {
 
     /// Renews the keys that are unchanged and that the caller may renew. Skips all v2 keys if `hides_v2` is set.
     ///
-    /// The results give no reason for a refusal. The announcer finds it with its ordinary requests.
+    /// The results do not say why a key was not renewed. The announcer learns the reason when it retries that key
+    /// individually.
     ///
     /// # Errors
     ///

@@ -9,12 +9,12 @@ use crate::store::{
     TransactionResult,
 };
 
-/// The way in which a request names its key.
+/// Whether a request addresses its path as a single key or as a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// The key itself.
+    /// A single key, which requires a permission that matches the path itself.
     Key,
-    /// A directory, for which the permissions for the keys below it are enough: `/web/*` for `/web/`, as in etcd 2.
+    /// A directory. As in etcd 2, a permission for the keys below it is enough: `/web/*` grants access to `/web/`.
     Directory,
 }
 
@@ -22,7 +22,7 @@ pub(crate) enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Redaction {
     None,
-    /// The previous node.
+    /// The node as it was before the write.
     Previous,
     /// The previous node and the current value, which a refresh leaves unchanged and would reveal.
     Value,
@@ -30,7 +30,7 @@ pub(super) enum Redaction {
     Unreadable,
 }
 
-/// Authorizes a read or a watch of `path`. The keys of a listing and the events are filtered separately.
+/// Returns whether the caller may read or watch `path`. Listed keys and watch events must still be filtered individually.
 pub(super) fn may_read(store: &Store, caller: &Principal, path: &Path, scope: Scope) -> bool {
     let subject = store.subject(caller);
     store.hosts().admits(caller)
@@ -122,7 +122,8 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a single-key command needs, and the kind of node that must not be at the key at apply time.
+/// Returns the permission that a single-key command needs, and a precondition for applying it: the kind of node that must
+/// not exist at the key.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
         // Require write access to the subtree for a directory's TTL, because its expiry deletes everything below it.

@@ -221,15 +221,15 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // Trust a member's report, because the member stored it itself. Do so even after the member's removal, so that the
-    // report can show that the host has gone silent.
+    // Trust a member's report, because only the member itself can have stored it. Keep trusting it after the member's
+    // removal, so that the host can be detected as silent.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // Distrust only a report marked as unproven, which predates the enrolment. Members of all releases require the host's
-        // key for a report under an enrolled name.
+        // Reject the report only if it is explicitly marked as unauthenticated, which means that it predates the enrolment.
+        // An unmarked report is safe, because every release requires the host's key for a report under an enrolled name.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());
@@ -254,8 +254,8 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a missing permission may have hidden keys from a host. Its incomplete view would be mistaken for newer values,
-/// and end a halt.
+/// Fails if a missing permission may have hidden keys from a host. Otherwise the host's incomplete view would be mistaken
+/// for newer values, and would wrongly resume a halted rollout.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));

@@ -30,8 +30,8 @@ pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
 }
 
 impl Service {
-    /// Returns one use of each template key that the caller may read. With access control, only uses reported by authenticated
-    /// hosts or root count, because a false claim could block `etcdctl apply`.
+    /// Lists the template keys that the caller may read, each with one hook and host that use it. With access control, only
+    /// uses reported by authenticated hosts or root count, because a false claim could block `etcdctl apply`.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,

@@ -14,17 +14,18 @@ use crate::store::FleetQueue;
 /// The minimum interval between queue evaluations. Their cost grows with the number of hosts, so bursts are batched.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
-/// The interval at which the queue is re-evaluated anyway, because service announcements do not change the records' revision.
+/// The interval at which the queue is re-evaluated without a trigger. Service announcements affect the queue, but do not
+/// change the revision of the rollout records.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long to wait before telling blocked hosts that another host goes first. That host normally takes its turn sooner,
-/// so the delay avoids waking every waiter at each turn.
+/// How long to wait before telling blocked hosts that another host is ahead of them. That host normally starts its turn
+/// within this time, so the delay avoids waking every waiter at each turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a hook repeats its step while the records keep changing.
+/// The interval at which a long poll checks whether its hook should resend its last rollout step.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The open turn watches. Each belongs to a request, so the port's limits bound their number.
+/// The open long polls for a turn. Each belongs to an HTTP request, so the listener's limits bound their number.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -128,8 +129,8 @@ impl Service {
         }
     }
 
-    /// Waits until the records are no longer at `revision`, access control or the cluster version changes, or the leader
-    /// is lost.
+    /// Waits for any of these events: the rollout records move on from `revision`, the access rules change, the cluster
+    /// version changes, or the leader is lost.
     async fn wait_for_step_inputs_to_change(&self, revision: u64) {
         let read_rules = || {
             let store = &self.applied().store;

@@ -14,13 +14,12 @@ use crate::consensus::WatchRest;
 use crate::consensus::input::WatchNotice;
 use crate::store::{Event, Interest};
 
-/// The parameters of a watch.
 pub(crate) struct WatchRequest {
     pub(crate) interest: Interest,
     pub(crate) scope: Scope,
     /// Whether the watch continues after its first event.
     pub(crate) stream: bool,
-    /// The first index; `None` for the next event.
+    /// The store index at which the watch starts, or `None` to start at the next event.
     pub(crate) since: Option<u64>,
 }
 
@@ -34,11 +33,11 @@ pub(crate) enum WatchStart {
     Ended,
 }
 
-/// An open watch. Dropping it ends it.
+/// An open v2 watch, which is cancelled when dropped.
 pub(crate) struct Watch {
     service: Arc<Service>,
     caller: Principal,
-    /// The name that `${host}` stands for.
+    /// The caller's host name, which replaces `${host}` in permission paths.
     host: Option<Box<str>>,
     /// The access rules under which the watch is authorized.
     rules: Arc<Rules>,
@@ -54,7 +53,7 @@ impl Service {
         self.applied().store.event_counter()
     }
 
-    /// Starts a watch, and returns the indices at that moment.
+    /// Starts a watch, and also returns the store index and Raft position at which it started.
     pub(crate) async fn watch(
         self: &Arc<Self>,
         caller: Principal,
@@ -115,7 +114,7 @@ impl Watch {
         self.stream
     }
 
-    /// Returns whether the caller may read all keys below the watched one, or without `recursive` that key.
+    /// Returns whether the caller may read every key that this watch covers, so that permissions hide none of its events.
     pub(crate) fn is_unfiltered(&self) -> bool {
         if !self.interest.recursive {
             return self.may_read_key();
@@ -169,7 +168,7 @@ impl Watch {
         None
     }
 
-    /// Fetches the readable events of the history from `since` on, and the source of later ones.
+    /// Fetches the past events from index `since` that the caller may read, and subscribes to later events.
     async fn subscribe(&mut self, since: Option<u64>) -> Result<Position, ServiceError> {
         // Ask for all matches if permissions apply, because the caller may be unable to read the first match.
         let needs_all_events = self.stream || self.caller != Principal::Root && self.rules.enabled;
@@ -200,7 +199,8 @@ impl Watch {
                 return false;
             }
 
-            // Recheck the host name, which raising the cluster version assigns, because permissions may use `${host}`.
+            // Recheck the caller's host name, because permission paths may contain `${host}`. The name can appear during a
+            // watch, when the cluster version is raised.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

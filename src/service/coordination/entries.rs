@@ -1,8 +1,8 @@
-//! The conversion of a decision to log entries.
+//! Converts a decision of the fleet coordinator into Raft log entries.
 //!
-//! A decision is normally one entry. If it rewrites the records of thousands of hosts, it is split, and the records of
-//! hosts that the request does not name go first. The last entry has the grant or the halt, so a leader change between
-//! the entries grants nothing.
+//! A decision is normally one entry, but is split if it rewrites the records of thousands of hosts. The records of hosts
+//! that the request does not name are then written first. Only the last entry grants a turn or halts a rollout, so a leader
+//! change between the entries grants nothing.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +28,8 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // Drop keys that the store cannot find, or the entry could never be applied. This affects keys that are not valid
-    // UTF-8, whose listed names differ from the stored keys.
+    // Drop required announcement keys that the store cannot look up, or the entry's condition could never hold. This affects
+    // keys that are not valid UTF-8, whose listed names differ from the stored keys.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 

@@ -25,7 +25,8 @@ impl HookCache {
         state: &FleetState,
         reports: &Reports,
     ) -> &HookReports {
-        // Bypass the cache during a change, because its outcome also depends on permissions, which the reports do not show.
+        // Bypass the cache while a key change is rolling out. Its outcome also depends on permissions, and comparing the
+        // reports would not detect a permission change.
         let has_open_change = store.last_key_change_id() > state.last_change
             || state.list_changes_in_progress().next().is_some();
         let is_steady =
@@ -39,7 +40,8 @@ impl HookCache {
         if !is_steady || !is_unchanged {
             self.hooks = observe_hooks(store, reports);
 
-            // Cache the result only if it agrees with `heard` on silent hosts, because a heartbeat may have arrived in between.
+            // Cache the result only if it marks the same hosts as silent as `heard` does. The reports were read twice, and a
+            // heartbeat may have arrived between the two reads.
             let is_consistent = heard.iter().all(|host| {
                 let observed = self.hooks.hosts.get(&host.report.name);
                 observed.is_some_and(|observed| observed.is_silent == host.is_silent())

@@ -38,7 +38,7 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The shorter timeout for collecting reports while a member is unreachable, so that not every step waits the full time.
+/// The timeout for collecting reports while a member is unreachable. It is shorter, because every collection then times out.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a request may queue behind other decisions. It is then refused, and its sender retries.
@@ -224,7 +224,8 @@ impl LeaderCoordinator {
         current.coordinator.decide(state, &observed, request)
     }
 
-    /// Commits one log entry. An entry that times out may still be applied; the next decision then fails its revision check.
+    /// Commits one log entry. An entry that times out may still be applied later. That is safe, because a decision made
+    /// without that entry then fails its revision check.
     async fn commit(&self, entry: &FleetDecision, author: Option<&Author>) -> Result<(), Refusal> {
         let mut command = encode_decision(entry);
         if let Some(author) = author {

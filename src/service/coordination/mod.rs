@@ -1,5 +1,5 @@
-//! The coordinator in the daemon, from cluster version 6 on. Any member authorizes a request, and the `leader` decides it
-//! and commits the decision as one or more log `entries`.
+//! Runs the fleet coordinator inside the daemon, from cluster version 6 on. Any member can authorize a request. The `leader`
+//! module decides it, and the `entries` module converts the decision into log entries.
 
 mod entries;
 mod hook_cache;
@@ -26,7 +26,7 @@ pub(super) struct Coordination {
     administration: Administration,
 }
 
-/// The result of a request that may change the records.
+/// The result of a request that may change the rollout and drain records.
 pub(super) struct Committed {
     pub(super) response: Response,
     pub(super) has_changed: bool,
@@ -80,7 +80,8 @@ impl Service {
             self.barrier().await?;
         }
 
-        // Pause to avoid a busy loop. The wait for a new leader is not in the records, so the host would retry immediately.
+        // Delay the response while a new leader is still collecting reports. This blocker is not stored in the replicated
+        // records, so the host cannot wait on it and would retry in a busy loop.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

@@ -10,7 +10,7 @@ use crate::service::{Service, ServiceError};
 use crate::store::Store;
 use crate::store::mvcc::{Error, KeyRange, Operation, Permission};
 
-/// The callers that a call is restricted to.
+/// The access level that a v3 call requires.
 #[derive(Clone, Copy)]
 pub(crate) enum Restriction {
     /// Any caller, even without authentication.
@@ -24,7 +24,7 @@ pub(crate) enum Restriction {
 }
 
 impl Restriction {
-    /// Fails unless `caller` is admitted and the cluster serves the v3 API.
+    /// Fails unless `caller` meets this restriction and the cluster serves the v3 API.
     pub(crate) fn check(self, store: &Store, caller: &Principal) -> Result<(), Error> {
         let caller = if matches!(self, Self::Anyone) {
             &Principal::Root
@@ -98,7 +98,8 @@ impl Service {
         Ok(verify().ok_or(Error::InvalidToken)?)
     }
 
-    /// Returns whether all members accept a caller from [`Principal::of_certificate`].
+    /// Returns whether the cluster version supports callers created by [`Principal::of_certificate`], whose certificate
+    /// names no existing user.
     pub(crate) fn admits_certified_names(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V4
     }
@@ -205,7 +206,8 @@ impl Service {
         }
     }
 
-    /// Returns whether the role `guest` exists only for the v2 API. Unlike etcd 3, oxetcd creates it along with access control.
+    /// Returns whether the role `guest` exists only for the v2 API. Unlike etcd 3, oxetcd creates that role automatically
+    /// when access control is enabled.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
         let rules = applied.store.access();
@@ -326,7 +328,7 @@ impl Service {
     }
 }
 
-/// Returns the seconds since 1970.
+/// Returns the Unix time in seconds.
 fn now() -> u64 {
     crate::consensus::wall_clock().as_nanos() / 1_000_000_000
 }

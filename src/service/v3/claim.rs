@@ -41,15 +41,16 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Rejoin the queue if the key was removed as unclaimed, because this member was merely too slow to take its turn.
+            // Rejoin the queue if the key was removed as unclaimed. This call is still waiting, and was only too slow to
+            // claim the key when it reached the head.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
         }
     }
 
-    /// Builds the transaction that joins the queue. An existing key keeps its position. This write also keeps its value,
-    /// because the call may be a delayed attempt that the client has already abandoned.
+    /// Builds the transaction that joins the queue. If the key already exists, it keeps its position and its value. The
+    /// value is not overwritten, because this call may be a delayed attempt that the client has already abandoned.
     fn to_entry(&self) -> Op {
         let create = vec![Op::Put(self.put.clone())];
         let keep = vec![Op::Put(self.to_touch())];

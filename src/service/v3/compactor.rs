@@ -98,7 +98,8 @@ impl Service {
         }
     }
 
-    /// Waits until the cluster version is known, and warns if it is 3, which compacts regardless of the configured retention.
+    /// Waits until the cluster version is known, and warns if it is 3. That version compacts regardless of the configured
+    /// retention.
     async fn warn_of_old_rule(&self) {
         while self.barrier().await.is_err() {
             sleep(SAMPLE_INTERVAL_MIN).await;

@@ -7,8 +7,9 @@ use crate::access::Principal;
 use crate::service::Refused;
 use crate::store::mvcc::{Op, OpResult, Operation, Reply, Revision};
 
-/// The polling interval while a compaction frees memory, and the time after which a call stops waiting for that.
+/// The interval at which a call checks whether a compaction has finished freeing old versions.
 const SWEEP_POLL: Duration = Duration::from_millis(10);
+/// The maximum time for which a call waits until a compaction has freed old versions.
 const SWEEP_WAIT_MAX: Duration = Duration::from_secs(120);
 
 impl Service {

@@ -40,8 +40,8 @@ impl Service {
         Ok(((id, ttl_of(&reply)), header))
     }
 
-    /// Renews leases, ignoring duplicate ids, in one log entry if possible. If a renewal fails, the result has only the leases
-    /// before it, and the error.
+    /// Renews leases, in one log entry if possible. Duplicate ids are ignored. If a renewal fails, returns the leases that
+    /// precede it in `ids`, together with the error.
     pub(crate) async fn renew_all(
         &self,
         caller: &Principal,
@@ -58,7 +58,8 @@ impl Service {
             };
             match self.renew_together(&renewals).await {
                 Ok(renewed) => return (renewed, Ok(())),
-                // Fall back to individual renewals, which work below cluster version 4 and up to the first forbidden lease.
+                // Fall back to individual renewals. They work below cluster version 4, and if the caller may not renew one
+                // lease, the leases before it are still renewed.
                 Err(V3Error::Store(_)) => {}
                 Err(error) => return (Renewed::new(), Err(error)),
             }
@@ -98,7 +99,7 @@ impl Service {
         }
     }
 
-    /// Returns the status of a lease; `None` if it has ended.
+    /// Returns the status of a lease, or `None` if it has expired or was revoked.
     pub(crate) async fn lease(
         &self,
         caller: &Principal,
@@ -123,7 +124,7 @@ impl Service {
         })
     }
 
-    /// Returns the ids of all leases, by deadline. The caller must be allowed to read their keys.
+    /// Returns the ids of all leases, sorted by expiry. The caller must be allowed to read the keys attached to them.
     pub(crate) async fn leases(
         &self,
         caller: &Principal,

@@ -3,7 +3,7 @@
 //! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
 //! - `auth`, `token`: users, roles and logins. `cluster`: the addresses of members. `maintenance`: hashes and leadership.
 //! - `concurrency`: locks and elections, on top of keys, leases and watches.
-//! - `queue`: their keys. `claim`, `withdrawal`: how one call enters a queue, and leaves it.
+//! - `queue`: the keys of a lock or election. `claim`: joining that queue. `withdrawal`: removing abandoned calls from it.
 
 mod admin_error;
 mod auth;
@@ -65,7 +65,7 @@ impl Service {
         Header::of(&self.applied())
     }
 
-    /// Returns for how long this member has been without a leader that has a quorum; none if it has one.
+    /// Returns how long this member has lacked a leader with a quorum, or `None` if there is such a leader.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
         let status = &applied.raft_status;
@@ -76,12 +76,12 @@ impl Service {
         Some(applied.origin.elapsed().saturating_sub(since))
     }
 
-    /// Waits for a barrier if the cluster has a quorum, and returns whether it has. This is for calls that etcd serves from
-    /// the state of one member, and that operators need during an outage.
+    /// Waits for a read barrier and returns true, or returns false if the cluster has no quorum. This is for calls that etcd
+    /// serves from one member's local state, and that operators need during an outage.
     ///
     /// # Errors
     ///
-    /// The barrier fails although there is a leader: this member is behind, and so may its access rules be.
+    /// The barrier failed although there is a leader. This member is then lagging, so its access rules may be out of date.
     pub(crate) async fn try_barrier(&self) -> Result<bool, V3Error> {
         if self.leaderless_for().unwrap_or_default() >= ELECTION_PATIENCE {
             return Ok(false);
@@ -93,8 +93,8 @@ impl Service {
         }
     }
 
-    /// Runs a check on this member's store. A failure may only mean that the member is behind, for example on a raise of the
-    /// cluster version or a new permission, so the check is then repeated after a barrier.
+    /// Runs a check on this member's store, and repeats it after a read barrier if it fails. The first failure may only mean
+    /// that this member has not yet applied a new permission or cluster version.
     pub(crate) async fn check<T>(
         &self,
         check: impl Fn(&Store) -> Result<T, Error>,
@@ -106,7 +106,8 @@ impl Service {
         self.inspect(|applied| check(&applied.store))
     }
 
-    /// Commits an operation. It is authorized here, to keep refused ones out of the log, and again when it is applied.
+    /// Commits an operation. It is authorized twice: before it is proposed, to keep denied operations out of the log, and
+    /// again when it is applied.
     pub(crate) async fn submit(
         &self,
         caller: &Principal,
@@ -124,7 +125,8 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // Ask for an author after a denial too, because the key may have become tracked since the check above.
+        // Ask for an author after a denial too, because the change history may have begun tracking the key since the check
+        // above.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))
@@ -132,7 +134,7 @@ impl Service {
         Ok((result?, Header { revision, term }))
     }
 
-    /// Reads the applied state, and returns its header too.
+    /// Reads the applied state, and returns the result with a response header for the same revision.
     fn inspect<T>(
         &self,
         read: impl FnOnce(&AppliedState) -> Result<T, Error>,
@@ -142,7 +144,7 @@ impl Service {
     }
 }
 
-/// Authorizes an operation, and returns whether it may change a tracked key.
+/// Authorizes an operation, and returns whether it may change a key that the change history tracks.
 fn admit(store: &Store, caller: &Principal, operation: &Operation) -> Result<bool, Error> {
     store.authorize(caller, operation)?;
     Ok(store.is_tracked_operation(operation))

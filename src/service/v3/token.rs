@@ -16,8 +16,8 @@ use crate::access::{NO_PASSWORD, Principal, Rules, User};
 /// The lifetime of a token, in seconds.
 const LIFETIME: u64 = 3600;
 
-/// The idle timeout of an expired token, in seconds: a member accepts the token as long as it is used there this often.
-/// etcd extends tokens on use, so many clients never authenticate again.
+/// The idle timeout of an expired token, in seconds. A member keeps accepting an expired token until it goes unused at that
+/// member for this long. etcd extends tokens on use, so many clients never authenticate again.
 const IDLE_MAX: u64 = 300;
 
 /// The maximum number of tokens whose last use is tracked. Further tokens expire on time, even if they are in use.
@@ -25,7 +25,8 @@ const IN_USE_MAX: usize = 65_536;
 
 /// The issuer and verifier of tokens.
 pub(crate) struct Tokens {
-    /// The token lifetime, in seconds. A configured TTL replaces both [`LIFETIME`] here and [`IDLE_MAX`] in `idle_max`.
+    /// The token lifetime, in seconds. If no TTL is configured, this is [`LIFETIME`] and `idle_max` is [`IDLE_MAX`]. A
+    /// configured TTL sets both.
     lifetime: u64,
     idle_max: u64,
     in_use: Mutex<InUse>,

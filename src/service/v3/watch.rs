@@ -1,5 +1,5 @@
-//! Authorized streams of watches. A watch ends when its caller may no longer read its range, and the whole stream when
-//! the caller has to log in again.
+//! Authorized v3 watch streams. A single watch ends when its caller loses read access to its range. The whole stream ends
+//! when the caller's login is no longer valid.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -32,7 +32,7 @@ pub(crate) struct Watches {
 /// A stream's next response, or the error that ends the stream.
 type Next = Result<(WatchResponse, Header), V3Error>;
 
-/// A response of a stream of watches.
+/// A message to the client of a v3 watch stream.
 #[derive(Debug)]
 pub(crate) enum WatchResponse {
     /// Events for one watch, never splitting a revision. As in etcd, the header has the current revision even during catch-up.
@@ -60,7 +60,7 @@ impl Service {
         }
     }
 
-    /// Returns the number of v3 watch streams, and of their watches.
+    /// Returns the number of open v3 watch streams, and the total number of watches in them.
     pub(crate) fn count_streams(&self) -> (usize, usize) {
         self.handle.watch_index().counts()
     }
@@ -91,7 +91,7 @@ impl Watches {
         created
     }
 
-    /// Ends a watch. Returns whether there was one with this id.
+    /// Cancels the watch `id`. Returns whether that watch existed.
     pub(crate) fn cancel(&mut self, id: WatchId) -> bool {
         let is_stale = |response: &WatchResponse| matches!(response, WatchResponse::Progress(Some(watch)) if *watch == id);
         self.queued.retain(|(response, _)| !is_stale(response));

@@ -7,7 +7,7 @@
 //! - **All its versions are withdrawn.** An abandoned call records its versions in [`WITHDRAWN`], unless it wrote all of
 //!   them. A call that was granted withdraws nothing.
 //! - **It stays unclaimed at the head of the queue**, as when a member dies during a call. A call that shares its key writes
-//!   it again to take its turn, so a key that has not been written since it reached the head has no holder. Older members and
+//!   it again to claim it, so a key that has not been written since it reached the head has no holder. Older members and
 //!   client libraries skip that write, so this case applies only if every version is recorded as withdrawn or waiting.
 //!
 //! Each removal is conditional on the key's last write revision, so it fails if another call has written in the meantime.
@@ -32,10 +32,11 @@ use crate::store::{Command, Content, Path, encoding};
 /// How long a shared key may stay at the head of its queue, with no call claiming it, before it is removed.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`]. Once its records have expired, an abandoned key lasts as long as its lease.
+/// The TTL of a [`Record`]. If the records of an abandoned queue key expire, the key remains until its lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
-/// How long a call waits before it writes [`Record::Waiting`]. Most calls get their turn sooner, and avoid that write.
+/// How long a call waits before it writes [`Record::Waiting`]. Most calls reach the head of the queue sooner, and avoid that
+/// write.
 const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay before the next attempt to withdraw while the cluster is unavailable.
@@ -46,7 +47,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 enum Record {
     /// The call that wrote this version of the key was abandoned.
     Withdrawn(i64),
-    /// The call that wrote this version is waiting, and will write the key again to take its turn.
+    /// The call that wrote this version is waiting. It will claim the key with another write at the head of the queue.
     Waiting(i64),
     /// The key was removed because no call claimed it at the head of the queue.
     Unclaimed,
@@ -159,7 +160,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes a key that stays first in its queue for [`UNCLAIMED_MAX`], unless a call writes it after `last`.
+    /// Removes a key that stays at the head of its queue for [`UNCLAIMED_MAX`], unless a call writes a version newer than
+    /// `last`.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
@@ -192,7 +194,8 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Writes a record. A store that is full refuses it, and a shared key may then last as long as its lease.
+    /// Stores `record` for the queue key `kv`. This fails if the store is full, in which case an abandoned shared key may
+    /// remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),

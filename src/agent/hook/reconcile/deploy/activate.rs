@@ -27,16 +27,16 @@ use crate::agent::services::list_announced;
 use crate::fleet::report::Item;
 use crate::fleet::rollout::{Group, Request, Response, TurnTerms};
 
-/// The timeout of a `verify` that tells whether the service runs before a change.
+/// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The pause between two attempts to lock out the commands of other rollouts.
+/// The retry interval for acquiring the host-wide lock on rollout commands.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
 /// The shortest wait that is logged. Brief waits are part of every turn.
 const NOTABLE_DELAY: Duration = Duration::from_secs(2);
 
-/// The conditions of one change or rollback.
+/// The parameters for applying one change or rollback.
 #[derive(Clone, Default)]
 pub(crate) struct TrialTerms {
     pub(crate) is_rollback: bool,
@@ -48,7 +48,7 @@ pub(crate) struct TrialTerms {
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The conditions under which the cluster granted the turn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
-    /// The state that last succeeded on the whole rollout.
+    /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
     /// Whether this rollback undoes a failed change, and may therefore restore the files that passed on the whole rollout.
     pub(crate) undoes_change: bool,
@@ -64,11 +64,11 @@ pub(crate) struct Activation {
     terms: TrialTerms,
     observer: Observer,
     process: TurnProcess,
-    /// The lock that keeps the commands of other rollouts out.
+    /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
     /// The lock that keeps other hooks from putting unchecked files in place until the command has ended.
     pub(crate) service_lock: Option<Lock>,
-    /// The last failed run since a success, and its output.
+    /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
     has_newer_files: bool,
     delay: Option<Delay>,
@@ -184,7 +184,7 @@ impl Attempt {
         (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
     }
 
-    /// Returns whether `verify` passes now or, without one, whether an affected service is announced.
+    /// Returns whether `verify` passes now. For a hook without `verify`, returns whether an affected service is announced.
     pub(crate) async fn has_recovered(&self) -> bool {
         if self.plan.verify.is_some() {
             return self.probe_service().await == Some(true);
@@ -193,7 +193,8 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // One service suffices, because it may be the last instance, and the missing ones may belong to other hooks.
+        // Accept a single announced service, because it may be the last healthy instance and must not restart needlessly.
+        // The services that are still missing may belong to other hooks.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -237,7 +238,8 @@ impl Attempt {
         let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
-            // Remember the services, which a restarted hook would not find announced. A later save reports a full disk.
+            // Persist the service list, because a restarted hook could not discover services that are already withdrawn.
+            // Ignore an error, because a later save reports it.
             let _ = self.save().await;
         }
 
@@ -253,7 +255,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Carries out the turn's actions until the files are to be replaced, or until it ends.
+    /// Executes the turn's actions until the turn ends or asks for the files to be replaced.
     async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         loop {
             let action = activation.decide(&self.plan, &self.record).await;

@@ -42,7 +42,7 @@ pub(crate) struct Attempt {
     pub(crate) context: Vec<(&'static str, String)>,
     pub(crate) stage: watch::Receiver<Stage>,
     pub(crate) print: PrintLine,
-    /// A line for each file that was replaced, whether the command succeeded or not.
+    /// A log line for each file that was replaced, whether the command succeeded or not.
     pub(crate) written: Vec<String>,
     /// The output of the last command.
     pub(crate) output: OutputTail,
@@ -52,13 +52,15 @@ pub(crate) struct Attempt {
 /// In-memory state that is kept between attempts, so that a rollback can succeed and does not restart a service needlessly.
 #[derive(Default)]
 pub(crate) struct TrialRecovery {
-    /// The files that have passed, until they are saved as the last good ones.
+    /// The successfully applied files that have not yet been saved to disk as the last good files.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files that last succeeded on the whole rollout, while a rollback tries them instead of the last good ones.
+    /// The files that last succeeded on all hosts.
+    /// Set only while a rollback uses them instead of this host's last good files.
     pub(crate) proven: Option<FileSet>,
     /// The replaced files. While they are open, their blocks are reserved for the rollback.
     pub(crate) replaced: Vec<File>,
-    /// Whether the command of the last rollback has succeeded, so that its service may only be slow to start.
+    /// Whether the last rollback's command succeeded.
+    /// If so, a retry first checks whether the service was just slow to start.
     pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
@@ -81,7 +83,7 @@ pub(crate) struct Change {
     /// Whether the keys of a hook without templates have changed.
     has_key_changes: bool,
     pub(crate) new: Vec<NewFile>,
-    /// A line for each file whose content changes.
+    /// A log line for each file whose content changes.
     lines: Vec<String>,
     /// Whether the command runs even if nothing differs.
     pub(crate) is_forced: bool,
@@ -89,13 +91,14 @@ pub(crate) struct Change {
     pub(crate) edited: Vec<Rendered>,
     /// The new files, once they are in place and have passed the hook's check.
     pub(crate) installed: Option<UncheckedFiles>,
-    /// The lock against other hooks of the same service. It follows `installed`, so it is released after the files are restored.
+    /// The lock that excludes other hooks of the same service. It is declared after `installed`, so that dropping the change
+    /// restores the old files before it releases the lock.
     pub(crate) service_lock: Option<Lock>,
     deferred: Option<DeferredWork>,
 }
 
 impl Change {
-    /// Waits until the replaced files survive a power failure.
+    /// Waits until the file replacements are synced to disk.
     pub(crate) async fn wait_until_durable(&mut self) -> Result<(), ApplyError> {
         let Some(work) = self.deferred.take() else {
             return Ok(());
@@ -122,7 +125,6 @@ pub(crate) enum ApplyError {
     /// The files were left unchanged, because keys seem to be missing. Contains the reason.
     #[error("nothing was changed: {0}")]
     Held(String),
-    /// The state file cannot be written.
     #[error("cannot write the state file {0}: {1}")]
     Record(PathBuf, std::io::Error),
     /// A template's check rejected the new file for this path.
@@ -131,7 +133,7 @@ pub(crate) enum ApplyError {
     /// The hook's check refused the new files.
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
-    /// The named command failed.
+    /// The hook's command failed. Contains its name and its outcome.
     #[error("{0} {1}")]
     Command(String, Outcome),
     /// `verify` did not pass within this timeout. Contains its last outcome.
@@ -186,7 +188,7 @@ impl ApplyError {
         }
     }
 
-    /// Returns the name of the step that has failed, and its output or else the whole error.
+    /// Returns the name of the failed step and its output. For a step without output, returns the error message instead.
     pub(crate) fn explain(&self, output: &OutputTail) -> (&'static str, String) {
         let (step, has_output) = match self {
             Self::Prepare(_) | Self::Held(_) => ("template", false),
@@ -206,7 +208,7 @@ impl ApplyError {
         (step, output.take())
     }
 
-    /// Returns whether the disk of this host is at fault, whatever the keys are.
+    /// Returns whether the error is a local disk problem: a full disk, or a state file that cannot be written.
     pub(crate) fn is_of_disk(&self) -> bool {
         matches!(self, Self::Record(..))
             || matches!(self, Self::Write(error) if error.is_disk_full())
@@ -327,7 +329,7 @@ impl Attempt {
 
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // Restore the record after an error, because no file has been committed and no rollback is needed.
+        // Revert `self.record` after an error, because no file has been committed and no rollback is needed.
         let new = new.inspect_err(|_| self.record = before)?;
 
         match change.installed.take() {
@@ -381,14 +383,14 @@ impl Attempt {
             return writing.await;
         }
 
-        // Save the record, so that a process that ends before the command has succeeded runs it at its next start.
+        // Persist the pending flag before replacing files, so that the command still runs after a crash.
         if !overlaps_disk_work(&self.plan) {
             let new = writing.await?;
             self.save().await?;
             return Ok(new);
         }
 
-        // Sync all at once, because their order does not matter until a file is replaced.
+        // Sync the state file and the new files concurrently. Their order does not matter, since nothing is replaced yet.
         let (new, saved) = tokio::join!(writing, self.save());
         if new.is_err() && saved.is_ok() {
             self.record = before;
@@ -422,7 +424,8 @@ impl Attempt {
     /// Skips the backup of each file that was replaced since the command last succeeded, to preserve its working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // Fill in `working` from `files`, because an earlier release saved this record just before it replaced the files.
+            // Older releases did not write `working`.
+            // Fill it from `files`, which they saved just before replacing the files.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
@@ -440,7 +443,7 @@ impl Attempt {
         }
     }
 
-    /// Fails if a hook that found no keys would overwrite another program's file, while its keys may be in the other keyspace.
+    /// Refuses to overwrite a file that the hook did not write, if the hook's missing keys may exist in the other keyspace.
     async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
@@ -494,7 +497,7 @@ impl Attempt {
 
 /// Returns whether disk syncs may run concurrently. They stay sequential for a hook that may have to undo its change.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
-    // Each file takes up to three more descriptors.
+    // Limit the number of files, because concurrent syncing keeps up to three more descriptors open for each.
     const FILES_MAX: usize = 8;
 
     !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX

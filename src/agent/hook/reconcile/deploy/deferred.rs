@@ -1,7 +1,7 @@
 //! Disk work that runs concurrently with the command, for hooks without `verify`, rollback or `rollout`.
 //!
-//! The record says that the command is pending before any file is renamed. So if a power failure undoes a rename, the next start
-//! writes the file again and runs the command.
+//! The state file marks the command as pending before any file is renamed. So if a power failure undoes a rename, the next
+//! start writes the file again and runs the command.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -20,7 +20,7 @@ pub(crate) struct DeferredWork {
     syncing: JoinHandle<Result<(), WriteError>>,
 }
 
-/// Opens the files that a change is about to replace: the record, the old files, and their backups.
+/// Opens the files that a change is about to replace: the state file, the old output files, and their backups.
 pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
     let old = new.iter().map(|file| file.old.to_path_buf());
     let backups = new

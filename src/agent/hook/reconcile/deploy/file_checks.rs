@@ -14,7 +14,7 @@ use crate::agent::hook::reconcile::plan::FilePlan;
 use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
-/// The longest wait for another hook of the same service. It prevents a deadlock if that hook is waiting for this hook.
+/// The timeout for acquiring a service's lock. It prevents a deadlock if the hook that holds the lock waits for this hook.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The pause between two attempts to take the lock.
@@ -49,7 +49,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Runs the checks of the templates that have no new file, on copies. A new version of the hook may have other checks.
+    /// Runs the template checks on copies of the unchanged files, because a new hook version may have changed the checks.
     pub(crate) async fn check_unchanged(
         &self,
         mut files: Vec<Rendered>,
@@ -69,7 +69,7 @@ impl Attempt {
         self.check_each(&copies).await
     }
 
-    /// Puts the new files in place and runs the hook's check, unless it has passed or no command is due.
+    /// Installs the new files and runs the hook's check. Does nothing if the check has already passed or no command is due.
     ///
     /// A failure restores the old files. So does dropping `change` before [`Attempt::replace`].
     pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
@@ -114,7 +114,8 @@ impl Attempt {
         Err(ApplyError::HookCheck(outcome))
     }
 
-    /// Waits for other hooks whose check runs the same program, so that they neither check nor load this hook's new files.
+    /// Takes an exclusive lock that is common to all hooks whose check runs the same program.
+    /// The lock keeps those hooks from checking or loading this hook's unchecked files.
     async fn lock_service(&self, check: &[OsString]) -> Result<Option<Lock>, ApplyError> {
         let program = digest([find_program(check).as_bytes()]);
         let path = self

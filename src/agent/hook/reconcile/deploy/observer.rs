@@ -25,7 +25,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which an unanswered probe counts as an outage.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The pause between two queries of a unit whose announcer has not changed its state.
+/// The polling interval for a systemd unit while its announcer's state is unchanged.
 const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The source of one turn's observations. Without affected services, it sends no requests.
@@ -49,7 +49,7 @@ struct ClusterState {
 struct UnitHistory {
     /// The unit's name, and its state before the command. It is none if the unit is not known.
     before: Option<(String, UnitState)>,
-    /// The first state after the command that shows a start.
+    /// The unit's state when it was first seen to have started after the hook's command.
     started: Option<UnitState>,
     /// The time of the last query, and the announcer's state then.
     queried: Option<(Instant, Announcement)>,
@@ -73,7 +73,7 @@ impl Observer {
         }
     }
 
-    /// Returns the statuses of this host's announcers, as far as they can be read.
+    /// Returns the statuses of this host's announcers, or an empty list if the host's report cannot be read.
     pub(crate) async fn read_announcers(&self) -> Vec<Item> {
         if self.services.is_empty() {
             return Vec::new();
@@ -85,7 +85,7 @@ impl Observer {
             .unwrap_or_default()
     }
 
-    /// Records the state of the units, with which later states are compared.
+    /// Records the state of each systemd unit, as the baseline for detecting restarts and crashes.
     pub(crate) async fn note_units(&mut self) {
         let announcers = self.read_announcers().await;
 
@@ -98,14 +98,15 @@ impl Observer {
         }
     }
 
-    /// Finds out at once whether the cluster responds.
+    /// Probes the cluster immediately, without waiting for the periodic probe.
     pub(crate) async fn probe_cluster(&self) {
         if !self.services.is_empty() {
             probe(&self.client, &self.cluster).await;
         }
     }
 
-    /// Returns the present state. Units are only judged after the command, which may start and stop them as it likes.
+    /// Returns the current state of the services and the cluster. Systemd units are evaluated only after the hook's command,
+    /// because the command may legitimately stop and start them.
     pub(crate) async fn observe(&mut self, is_after_command: bool) -> Observation {
         let mut observed = Observation::default();
         if self.services.is_empty() {

@@ -11,10 +11,10 @@ use super::apply::Attempt;
 use crate::agent::hook::command::{self, CommandSpec, Outcome};
 use crate::agent::hook::shutdown::Stage;
 
-/// The time between two decisions of a turn.
+/// The interval at which a turn's state machine is polled.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The one process that a turn runs at a time.
+/// The running command or `verify` of a turn. At most one process runs at a time.
 pub(crate) struct TurnProcess {
     task: JoinSet<Outcome>,
     /// A private shutdown signal, which terminates this process without stopping the hook.

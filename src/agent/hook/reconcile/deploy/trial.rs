@@ -20,7 +20,7 @@ use crate::agent::hook::reconcile::versions::UntriedSteps;
 pub(crate) struct Comparison {
     /// Whether the files on disk match the rendering, and their command has succeeded.
     pub(crate) is_current: bool,
-    /// Whether no state has passed yet, and there is no file.
+    /// Whether the hook has never succeeded on this host, and none of its output files exists.
     pub(crate) is_new: bool,
     /// Whether there is a rollback target: a previous hook version, or last good files that differ from the rendering.
     pub(crate) can_roll_back: bool,
@@ -87,8 +87,9 @@ impl Attempt {
         self.pass(change, files).await
     }
 
-    /// Replaces the files, and runs the command and `verify`; a guarded hook does so even if no file differs. Returns whether
-    /// there was anything to do. After an error, the command is pending in the record if a file may have changed.
+    /// Replaces the files, and runs the command and `verify`. A guarded hook runs them even if no file differs.
+    /// Returns whether there was anything to do.
+    /// If an error may have left a file changed, the command stays marked as pending.
     pub(crate) async fn try_state(
         &mut self,
         prepared: Prepared,
@@ -126,11 +127,12 @@ impl Attempt {
             }
         }
 
-        // Check before the withdrawal, so that bad files take no service out.
+        // Run the check before withdrawing the services, so that invalid files cause no downtime.
         change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
         Box::pin(self.check_together(&mut change)).await?;
 
-        // Do not restart a service that has outlived a stop of the hook. The command may have caused that stop, as by a reboot.
+        // Skip the command if it already ran before the hook was stopped, and the service is healthy.
+        // The command itself may have stopped the hook, for example by rebooting the host.
         let is_resumed =
             has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
         let mut activation = self.withdraw(terms, is_resumed).await?;
@@ -191,7 +193,7 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Nothing restarts, so only an explicit `healthy-for` calls for a hold.
+            // The service is not restarted, so skip the default observation period unless `healthy-for` is set.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
@@ -250,7 +252,7 @@ impl Attempt {
         }
 
         if self.plan.at_once.is_some() {
-            // Drop the files of an earlier version of the hook, because its commands are not kept.
+            // Discard the rollback files of an earlier hook version, because the commands that go with them are not kept.
             let previous = if self.plan.is_untried(&self.record) {
                 FileSet::default()
             } else {
@@ -280,8 +282,8 @@ impl Attempt {
         proven.as_ref().or(unsaved.as_ref()).cloned()
     }
 
-    /// Chooses the files that last succeeded on the whole rollout. If those have just failed, it chooses the ones that last
-    /// passed on this host, because old values can have become wrong.
+    /// Chooses the files for a rollback, preferring the files that last succeeded on all hosts.
+    /// Their values may be obsolete, so if that rollback has just failed, falls back to this host's last good files.
     async fn choose_rollback_files(&mut self) {
         if self.recovery.proven.take().is_some() {
             return;
@@ -297,7 +299,7 @@ impl Attempt {
         }
     }
 
-    /// Returns whether a file differs from the last good one.
+    /// Returns whether any output file is missing or differs from its last good version.
     pub(crate) async fn lacks_good_files(&self) -> bool {
         let plan = Arc::clone(&self.plan);
         let record = self.record.clone();
@@ -317,7 +319,7 @@ impl Attempt {
         let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // Replay the journal of a failed check first, because it would otherwise overwrite the good files later.
+            // Finish undoing a failed check first. If that happened later, it would overwrite the restored good files.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))
@@ -341,7 +343,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Restores the last good files, and runs the command and `verify`. Needs no keys. The caller saves the record.
+    /// Restores the last good files, and runs the command and `verify`. Needs no keys. The caller saves the state file.
     pub(crate) async fn roll_back(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
         let present = self.use_rollback_plan();
         let result = self.return_to_good_files(terms).await;
@@ -361,7 +363,8 @@ impl Attempt {
             let _ = self.save().await;
         }
 
-        // Repeat a failed command in any case, because a service that passes may still be using the failed files.
+        // Skip the command only if it succeeded in the previous rollback attempt. A healthy service is not enough,
+        // because it may still have the bad files loaded.
         let is_resumed = self.recovery.has_run_rollback
             && !self.lacks_good_files().await
             && self.has_recovered().await;
@@ -399,7 +402,7 @@ impl Attempt {
         result
     }
 
-    /// Updates the variables of the commands, since the members may have changed.
+    /// Refreshes the commands' environment variables, because the cluster's members may have changed.
     pub(crate) fn refresh_context(&mut self) {
         self.context = hook_variables(&self.plan.name, &self.client);
     }

@@ -28,14 +28,15 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Ends the lease between two attempts, unless it protects clients from files that have not passed.
+    /// Releases the withheld services between attempts. Named services stay withheld while the command is pending,
+    /// so that clients do not reach a service with unverified files.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Continues or ends the lease that the previous process of this hook may have left.
+    /// Takes over or releases the services that the hook's previous process may have left withheld.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {
@@ -50,7 +51,7 @@ impl Attempt {
         }
     }
 
-    /// Leaves the lease to the next process of this hook.
+    /// Drops the lease without releasing it, so that the services stay withheld until the hook's next process takes over.
     pub(crate) fn abandon_lease(&mut self) {
         if let Some(lease) = self.recovery.withheld.lease.take() {
             lease.abandon();

@@ -23,13 +23,13 @@ const STEPS_WITH_JOURNAL: [&str; 5] = [
 
 /// The state that a guard keeps to explain failures.
 pub(super) struct CauseContext {
-    /// The start of the last change or of the hook, in seconds since 1970. Earlier journal lines are about other files.
+    /// The Unix time in seconds at which the last change, or else the hook, started. Older journal lines are not reported.
     pub(super) since: u64,
-    /// The version of the keys whose files are in place and have passed.
+    /// The version of the keys that was last applied successfully.
     pub(super) passed: Option<View>,
-    /// Whether the last change could not begin because of this host, whatever the keys were.
+    /// Whether the last change could not start because of a fault on this host that is unrelated to the keys.
     pub(super) is_host_at_fault: bool,
-    /// Whether the present loss of a service is in the report.
+    /// Whether the current service outage has already been reported.
     has_reported_loss: bool,
 }
 
@@ -45,13 +45,13 @@ impl CauseContext {
 }
 
 impl Guard {
-    /// Reports the cause of an error with the present keys. Call it before a rollback adds its own lines to the journal.
+    /// Reports why applying the current keys failed. Call it before a rollback adds its own lines to the systemd journal.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
         let (step, text) = error.explain(&self.attempt.output);
         self.report_failure(step, error.summary(), text).await
     }
 
-    /// Reports the cause of a failure with the present keys, and returns it.
+    /// Publishes the details of a failure to apply the current keys, and returns those details.
     pub(super) async fn report_failure(
         &self,
         step: &str,
@@ -68,7 +68,7 @@ impl Guard {
         failure
     }
 
-    /// Reports the journal once the cluster has seen a service go down after this host had passed.
+    /// Reports the systemd journal if the cluster has seen a service go down after this host completed its turn.
     pub(super) async fn report_lost_service(&mut self) {
         let news = self.machine.news();
         let is_lost = news.is_some_and(|news| news.has_lost_service == Some(true));
@@ -89,7 +89,8 @@ impl Guard {
         self.update(|status| status.failure = Some(failure));
     }
 
-    /// Applies an edited `show-output` to the failure from before a reload, but never widens its audience.
+    /// Applies the current `show-output` setting to a failure that was recorded before a reload.
+    /// This can only reduce who may read the failure's output.
     pub(super) fn restrict_last_failure(&self) {
         self.update(|status| {
             let Some(failure) = &mut status.failure else {

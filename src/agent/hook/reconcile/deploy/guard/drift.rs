@@ -45,7 +45,7 @@ impl Guard {
         };
         self.drift = detector;
 
-        // Log only edits that stay. A file that is restored gets a line when it is written.
+        // Log only the external edits that `drift: report` preserves. Other files are logged when they are rewritten.
         for (dest, change) in &changes {
             let stays = self.attempt.plan.leaves_edits()
                 && matches!(change.deviation, Deviation::Content(_));

@@ -13,7 +13,7 @@ use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status;
 use crate::util::backoff::Backoff;
 
-/// The delays between the tries. The service may only be starting, or be repaired meanwhile.
+/// The backoff for retrying a failed `verify`. A retry can pass once the service has started or has been repaired.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A `verify` that has not passed on this host since it was edited.
@@ -25,7 +25,7 @@ pub(super) struct EditedVerify {
 }
 
 impl EditedVerify {
-    /// Returns the edit that a starting hook has to try, if there is one.
+    /// Detects at startup whether `verify` was edited since it last passed. Returns `None` if it needs no test run.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
         // Skip unguarded hooks, which have no `verify`, and hooks that are defined in keys, which test it during a turn.
         if !plan.is_guarded() || plan.hook.source.is_some() {
@@ -83,7 +83,7 @@ impl Guard {
         self.machine.repeat(Instant::now());
     }
 
-    /// Finds out before a change whether the edited `verify` could confirm its rollback.
+    /// Runs an untested edit of `verify` before a change. If it fails on the good files, it cannot validate a rollback.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {
@@ -125,7 +125,7 @@ impl Guard {
         }
     }
 
-    /// Returns the result of one run, or none if a stop of the hook or a change of its files has ended the run.
+    /// Runs `verify` once. Returns `None` if the run is cancelled because the hook stops or its rendering changes.
     async fn run_verify(&mut self) -> Option<Outcome> {
         self.attempt.refresh_context();
         let verify = self.attempt.plan.verify.as_ref()?;

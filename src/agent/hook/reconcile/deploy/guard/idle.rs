@@ -13,10 +13,10 @@ use crate::fleet::rollout::{Gap, TurnNews};
 /// The timeout of an idle watch. It exceeds the 10 minutes after which a member responds anyway.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
 
-/// The interval at which the services of this host are compared with those of the last step.
+/// The interval for checking whether this host's services have changed since the hook last reported them.
 const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The shortest time until a failed watch is reported.
+/// The minimum time from the start of a watch until its failure is reported, which prevents a busy retry loop.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The reason why a wait has ended.
@@ -49,7 +49,7 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // Require a local daemon, because only a daemon ends the watch when its member is lost.
+        // Use the long watch only through a local daemon. Without a daemon, nothing ends the watch if the member fails.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
         // Keep reporting if read access is partial, because the members check for unreadable keys at each report.
@@ -59,14 +59,14 @@ impl Guard {
         has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
     }
 
-    /// Runs one long watch. Members up to 0.3.0 end it after 30 s, so they still receive the periodic reports.
+    /// Long-polls for a turn update. Members up to 0.3.0 end the poll after 30 s, so they still get periodic reports.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {
             return Wakeup::Due;
         };
 
-        // Keep the digest out of the URL, where a proxy may log it.
+        // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
         let known = TurnNews {
             proven: None,
             ..known.clone()

@@ -34,16 +34,16 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The pause before a request for a turn is considered again, while the keys are read anew.
+/// The delay before reconsidering a turn request that was deferred because the rendering is stale.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval at which a hook from a key checks whether it must give up an interrupted change.
+/// The interval at which a hook that is defined in a key checks whether to abandon an interrupted change.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
-/// The task that changes the host.
+/// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
 pub(crate) struct Guard {
     machine: Machine,
     attempt: Attempt,
@@ -66,7 +66,7 @@ pub(crate) struct Guard {
     /// The latest rendering; none while the hook is held.
     prepared: Option<Prepared>,
     is_held: bool,
-    /// The files after the last command that passed. A command may edit them, which must not cause a repair.
+    /// The files' metadata after the last successful command. It keeps the command's own edits from triggering a repair.
     passed: Option<Passed>,
     /// Whether the files may have changed since they were compared with the last good ones.
     is_unchecked: bool,
@@ -121,7 +121,7 @@ impl Guard {
         guard
     }
 
-    /// Follows the renderings until the shutdown, or a failure that stops the hook. Returns the exit code.
+    /// Applies each new rendering until shutdown, or until a failure stops the hook. Returns the exit code.
     pub(crate) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
         let mut stage = self.attempt.stage.clone();
         let mut targets = self.targets.clone();
@@ -222,7 +222,7 @@ impl Guard {
         }
     }
 
-    /// Returns whether a hook from a key has started in the middle of a change, and has no rendering to finish it with.
+    /// Returns whether a hook that is defined in a key was restarted mid-change, and has no rendering to finish the change.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -230,7 +230,7 @@ impl Guard {
             && self.machine.owes_rollback()
     }
 
-    /// Returns whether neither this version nor a later one can finish an interrupted change, because the key is unusable.
+    /// Returns whether an interrupted change cannot be finished, because the key that defines the hook is unusable.
     fn is_stranded(&self) -> bool {
         let name = &self.attempt.plan.name;
         self.has_interrupted_version() && self.notify.update(name, |status| status.is_suspended())
@@ -274,13 +274,14 @@ impl Guard {
         }
     }
 
-    /// Returns whether the rendering is from before an outage. A restore may have removed its state, and the halt of that state.
+    /// Returns whether the rendering predates a cluster outage. The cluster may have been restored from a backup since,
+    /// and so have lost both the rendered values and the halt that blocked them.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
     }
 
-    /// Tells the machine what is on the disk, and which state is wanted.
+    /// Compares the latest rendering with the files on disk, and passes the result to the state machine.
     async fn observe(&mut self) {
         self.is_unchecked = true;
         if self.is_held {
@@ -333,7 +334,7 @@ impl Guard {
         }
     }
 
-    /// Returns the files after the last command that passed, unless they have changed since.
+    /// Returns the file metadata that was recorded after the last successful command, if the files still match it.
     fn find_intact(&self) -> Option<&Passed> {
         let passed = self.passed.as_ref();
         passed.filter(|passed| passed.signature == self.attempt.plan.signature_of_files())
@@ -357,7 +358,8 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // Keep the time of the first attempt, because systemd may refuse to start the service at a later one.
+        // Report the journal from the first attempt onwards. On a retry, systemd may refuse to start the service at all,
+        // so the later lines would not show the cause.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }

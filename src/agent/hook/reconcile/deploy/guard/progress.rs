@@ -6,7 +6,7 @@ use crate::agent::rollout::{Outcome, Status};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
 
 impl Guard {
-    /// Reports the progress between two actions.
+    /// Publishes how far the hook has applied its keys. It is called between the state machine's actions.
     pub(super) fn show_progress(&self) {
         let record = &self.attempt.record;
         let present = &self.turn.sources.digest;
@@ -15,7 +15,7 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // Count commands that have never run as an edit, because a typo in them shows only at the next key change.
+        // Report the hook as edited until its changed commands have run, because a typo shows only at the next key change.
         let has_untried_commands = record
             .commands
             .as_ref()
@@ -119,7 +119,8 @@ impl Guard {
         });
     }
 
-    /// Returns the index that had passed before this process started, unless it is from another cluster or a lost history.
+    /// Returns the last applied index from the state file. Returns `None` if that index belongs to another cluster,
+    /// or is ahead of the current keys, as after a restore.
     fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();

@@ -35,7 +35,8 @@ impl Guard {
         self.keep_good_files().await;
     }
 
-    /// Restores lost files, as in `/run` after a boot. The command runs at once if the service is down, and else in a turn.
+    /// Restores lost files, such as files in `/run` after a reboot. If the service is down, runs the command immediately.
+    /// Otherwise the command waits for a rollout turn.
     async fn revive(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {
@@ -68,7 +69,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Puts the last good files back if they are changed or lost while the wanted state has failed.
+    /// Restores the last good files if they are edited or deleted while the hook is rolled back or its rollout is halted.
     async fn keep_good_files(&mut self) {
         let has_failed = matches!(
             self.machine.status(),

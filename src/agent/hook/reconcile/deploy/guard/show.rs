@@ -90,7 +90,7 @@ impl Guard {
         });
     }
 
-    /// Returns the exact cause of a wait for a turn, which the cluster tells from version 6 on.
+    /// Returns what is blocking this host's turn. The cluster reports blockers from cluster version 6 onwards.
     fn find_blocker(&self, status: &Status) -> Option<&ListedBlocker> {
         let Status::Waiting(obstacle) = status else {
             return None;

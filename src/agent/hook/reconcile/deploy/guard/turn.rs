@@ -23,7 +23,7 @@ use crate::client::Fault;
 use crate::fleet::report::StepFailure;
 use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
 
-/// The longest wait for a response that delays a rollback.
+/// The timeout for a rollout request that a rollback has to wait for.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout of a watch for turn updates. It exceeds the 30 s after which a member responds anyway.
@@ -59,9 +59,10 @@ pub(super) struct TurnContext {
     pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<StepFailure>,
-    /// Whether `verify` failed already before the last change, on a host that had lost some of its services.
+    /// Whether `verify` was already failing before the last change. It is probed only if the host had lost some services.
     was_failing: Option<bool>,
-    /// The halted rendering, while a new host applies the last state that passed instead.
+    /// The rendering of the current keys, which is set aside because their rollout is halted.
+    /// Meanwhile this new host applies the rollout's last good state.
     pub(super) deferred: Option<Prepared>,
     /// Whether the rollout's last good state could not be read, or does not fit this version of the hook.
     pub(super) lacks_last_good: bool,
@@ -129,7 +130,7 @@ impl Guard {
         }
     }
 
-    /// Notes the services that must return after a change, and returns its terms.
+    /// Records which services must be announced again after a change, and returns the parameters for applying the change.
     pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
         self.probe_edited_verify().await;
         let terms = self.to_terms();
@@ -147,7 +148,7 @@ impl Guard {
             }
         }
 
-        // Keep the result from before the first attempt, which may itself have broken the service.
+        // Probe the service only before the first attempt, because that attempt may itself break the service.
         if !self.attempt.record.is_command_pending {
             self.turn.was_failing = if terms.granted.is_degraded {
                 self.attempt.probe_service().await.map(|passes| !passes)
@@ -169,7 +170,7 @@ impl Guard {
         })
     }
 
-    /// Adds the affected services that are announced now to the record's list of services that must return after the change.
+    /// Records the currently announced services that the hook affects. They must be announced again after the change.
     async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
         let plan = &self.attempt.plan;
         let report = match read_complete_report(&self.attempt.client).await {
@@ -232,7 +233,7 @@ impl Guard {
                 .is_none_or(|at| at.elapsed() > SURVEY_LIFETIME)
     }
 
-    /// Finds out whether the service is live. Below cluster version 5, a first run needs no turn in any case.
+    /// Probes whether the service is running. Skips the probe below cluster version 5, where a first run never needs a turn.
     pub(super) async fn survey(&mut self) {
         let attempt = &self.attempt;
         let has_rule = self.machine.news().is_some()
@@ -261,7 +262,7 @@ impl Guard {
             return std::future::pending().await;
         };
 
-        // Keep the digest out of the URL, where a proxy may log it.
+        // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
         let known = &TurnNews {
             proven: None,
             ..known.clone()
@@ -339,7 +340,7 @@ impl Guard {
 
     /// Adds the details of the last failure to a step.
     fn describe_failure(&self, facts: &mut HookFacts) {
-        // Send no details after a restart, which loses them. The cluster then keeps the details that it already has.
+        // The details are only in memory, so a restarted hook sends none. The cluster then keeps the details that it has.
         if let Some(failure) = &self.turn.failure {
             facts.failed_step.clone_from(&failure.step);
             facts.was_failing = self.turn.was_failing;

@@ -18,13 +18,14 @@ use crate::agent::hook::reconcile::storage::claim::ClaimError;
 use crate::agent::hook::status::HookStatus;
 use crate::client::Client;
 
-/// The time after which the status shows a rendering. Reporting shorter ones would only cost work.
+/// The time that a rendering must run before it appears in the hook's status.
+/// This avoids status updates for fast renderings.
 const SHOW_AFTER: Duration = Duration::from_millis(250);
 
 /// The minimum time that a rendering runs before newer keys may cancel it.
 const CANCEL_AFTER: Duration = Duration::from_secs(1);
 
-/// The delay before another try after a failure of the host.
+/// The delay before retrying a rendering after a `HostFailure`.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The parts of a running hook that a rendering needs.
@@ -36,7 +37,7 @@ pub(crate) struct HookRenderer {
     pub(crate) print: PrintLine,
 }
 
-/// A failure for which the keys are not to blame, such as a daemon that starts late. It must not halt a rollout.
+/// A local failure that is unrelated to the keys, such as a daemon that has not started yet. It must not halt a rollout.
 struct HostFailure(String);
 
 impl HookRenderer {
@@ -80,7 +81,7 @@ impl HookRenderer {
             self.update(HookStatus::unblock);
         }
 
-        // Keep the flag after an error, so that the hook does not look up to date before the guard reports the failure.
+        // Leave `awaits_rendering` set after an error. Otherwise the hook would look up to date until the guard reports it.
         if prepared.files.is_ok() {
             self.update(|status| status.awaits_rendering = false);
         }

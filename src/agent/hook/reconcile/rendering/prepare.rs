@@ -25,13 +25,13 @@ pub(crate) use super::render::PrepareError;
 pub(crate) struct Prepared {
     /// The store index of the snapshot.
     pub(crate) index: u64,
-    /// The digest of the listing; empty for a hook with templates.
+    /// The digest of the watched keys; empty for a hook with templates.
     pub(crate) tree: String,
     /// The digest by which a rollout identifies these keys; empty for a hook without `rollout`.
     pub(crate) state: String,
     /// Whether the key of the hook does not exist.
     pub(crate) is_missing: bool,
-    /// Whether the listing may lack keys that the user may not read.
+    /// Whether the snapshot may be incomplete, because the hook lacks read permission for some keys.
     pub(crate) is_partial: bool,
     /// The keys whose changes the hook would miss.
     pub(crate) gap: Option<Gap>,
@@ -63,7 +63,8 @@ pub(crate) struct SourceCheck {
 }
 
 impl SourceCheck {
-    /// Hashes the hook's sources, and confirms request number `probe`. Keeps `confirmed` instead if the hook file has changed.
+    /// Hashes the hook's settings and templates, and confirms the `rollout wait` request numbered `probe`.
+    /// If the hook file has changed on disk, keeps the earlier request number `confirmed` instead.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest for a hook that is defined in a key, because changes to its text count as key changes.
         if plan.hook.source.is_some() {
@@ -93,7 +94,7 @@ impl SourceCheck {
 }
 
 impl Prepared {
-    /// Describes the result of a rendering. It reads the disk, and may hash all keys.
+    /// Builds the result of a rendering. This blocks, because it reads the disk and may hash all keys.
     fn new(
         plan: &StatePlan,
         tree: &Tree,

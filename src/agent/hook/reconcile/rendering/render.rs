@@ -22,7 +22,7 @@ use crate::util::user_file;
 /// The reason why a hook has no files to write.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PrepareError {
-    /// The file of a template was refused.
+    /// A template file is unreadable, or failed the safety checks.
     #[error("{0}")]
     Source(HookError),
     #[error(
@@ -72,7 +72,7 @@ impl From<SandboxError> for PrepareError {
 pub(crate) struct Templates<'h> {
     pub(crate) hook_name: &'h str,
     pub(crate) hook: &'h Hook,
-    /// The base of a relative `source`.
+    /// The directory against which a relative `source` path is resolved.
     pub(crate) directory: &'h Path,
     /// The variables for `env()` in templates that are not from keys.
     pub(crate) environment: &'h BTreeMap<String, String>,
@@ -80,7 +80,7 @@ pub(crate) struct Templates<'h> {
 }
 
 impl<'h> Templates<'h> {
-    /// Returns the templates of a hook of this host, whose files must be safe from other users.
+    /// Returns the templates of an installed hook. A template file is rejected if other users could modify it.
     pub(crate) fn from_plan(plan: &'h StatePlan) -> Self {
         Self {
             hook_name: &plan.name,
@@ -155,7 +155,7 @@ impl<'h> Templates<'h> {
     }
 }
 
-/// Checks the templates of a hook as far as that needs no keys, and returns the warnings.
+/// Runs the template checks that need no keys, and returns the warnings.
 pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareError> {
     let templates = Templates::from_plan(plan)
         .read_each(None)

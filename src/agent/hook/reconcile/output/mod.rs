@@ -1,6 +1,6 @@
 //! The files that a hook writes. All new files are written beside the old ones first, and then renamed over them.
 //!
-//! A service may read the whole directory, so a temporary name matches none of the usual patterns: see [`to_temporary`].
+//! A service may load a whole directory, so temporary names avoid the usual include patterns: see [`to_temporary`].
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -90,13 +90,13 @@ pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
     /// The temporary path. It uses the directory descriptor of `old`, so it must be dropped first.
     temporary: TempPath,
-    /// The old file, addressed through its open directory so that no user can swap that directory.
+    /// The old file's path through an open directory descriptor, so that another user cannot swap the directory meanwhile.
     pub(super) old: Target,
     /// The digest of the old file; empty for a link or a very long file, and none if there is no old file.
     pub(super) old_digest: Option<String>,
     /// Whether the old file is saved as the new backup.
     pub(super) is_backed_up: bool,
-    /// The warning that the old file is a link.
+    /// The warning to log if the old file is a symbolic link or has other hard links.
     pub(super) link_warning: Option<String>,
     /// The new file, until it is synced.
     pub(super) unsynced: Option<fs::File>,
@@ -117,7 +117,7 @@ impl Rendered {
         matches!(self.difference(), Ok(None | Some(Difference::Attributes)))
     }
 
-    /// Compares the file on disk; `None` if it is up to date.
+    /// Returns how the file on disk differs from this rendering, or `None` if the file is up to date.
     ///
     /// # Errors
     ///
@@ -171,7 +171,7 @@ impl Rendered {
         Ok(new)
     }
 
-    /// Does the same as [`Rendered::write_new`], but leaves the sync for later. Until then nothing can execute the file.
+    /// Like [`Rendered::write_new`], but defers the sync. Until then, the file is open for writing and cannot be executed.
     pub(super) fn write_unsynced(&self) -> Result<NewFile, WriteError> {
         self.try_write_new().map_err(|error| self.error(error))
     }
@@ -250,7 +250,7 @@ fn override_attributes(mut attributes: Attributes, mode: Option<u32>, owner: Own
     attributes
 }
 
-/// Returns whether a file has the `mode` and the `owner` of its template, as far as those are set.
+/// Returns whether a file has the given `mode` and `owner`. A value that is not set matches any file.
 pub(super) fn has_attributes(found: &Metadata, mode: Option<u32>, owner: Owner) -> bool {
     mode.is_none_or(|mode| mode == found.mode() & MODE_BITS) && owner.is_owner_of(found)
 }
@@ -265,7 +265,7 @@ pub(super) fn digest_file(path: &Path, found: &Metadata) -> String {
         .unwrap_or_default()
 }
 
-/// Opens the directory of a file; none if that does not exist.
+/// Opens the parent directory of `dest`. Returns `None` if the directory does not exist.
 pub(super) fn open(dest: &Path) -> io::Result<Option<Target>> {
     let path = std::path::absolute(dest)?;
     open_target(Path::new("/"), path, Missing::Tolerated)
@@ -335,7 +335,7 @@ impl NewFile {
         to_temporary(&self.old, UNDO)
     }
 
-    /// Puts the file in place, durably. The caller must have kept the old file.
+    /// Renames the new file into place and syncs it. The caller must already have preserved the old file.
     pub(super) fn install(&self) -> io::Result<()> {
         self.sync()?;
         install(&self.temporary, &self.old)?;
@@ -363,7 +363,7 @@ impl Drop for NewFile {
     }
 }
 
-/// Replaces all old files by the new ones; or none, if one cannot be replaced.
+/// Replaces all old files with the new files. If one replacement fails, the earlier replacements are undone.
 ///
 /// # Errors
 ///
@@ -432,7 +432,7 @@ pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
     atomic_file::overwrite(to, source, attributes).map(drop)
 }
 
-/// Gives a file a second name, or copies it if it cannot be linked. Returns whether the file exists.
+/// Hard-links `from` to `to`, or copies the file if linking fails. Returns whether `from` exists.
 pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<bool> {
     remove_if_exists(to)?;
     match fs::hard_link(from, to) {
@@ -449,7 +449,7 @@ pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
     path.with_file_name(format!("{prefix}{name:.16}~"))
 }
 
-/// Removes the temporary files that a killed process of any release has left beside a file.
+/// Removes the temporary files that a killed process left beside `dest`, including the names that older releases used.
 pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
     let Some(dest) = open(dest)? else {
         return Ok(());
@@ -504,7 +504,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     }
 
     let source = open_file(from)?;
-    // Keep the owner only if possible, because that needs root.
+    // Preserve the owner on a best-effort basis, because `chown` needs root.
     let attributes = Attributes::from_metadata(&source.metadata()?, Chown::IfPossible);
     let extended = ExtendedAttributes::read(&source)?;
     atomic_file::create_with(to, source, attributes, Some(&extended)).map(drop)

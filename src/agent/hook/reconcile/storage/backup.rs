@@ -30,7 +30,7 @@ pub(crate) fn is_in_memory(file: &Path) -> bool {
     statfs(&file.with_file_name(".")).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
 }
 
-/// Makes a copy of `source` the backup of `dest`, atomically and durably.
+/// Copies `source` to the backup path of `dest`, atomically and durably.
 pub(crate) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
     let Some(path) = locate(plan, dest) else {
         return Ok(());
@@ -65,7 +65,7 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         Ok(true) => lines.push(String::from(
             "restored the old files, because the hook ended before it had accepted the new ones",
         )),
-        // The old files are among the temporary ones, so remove nothing.
+        // Skip the cleanup, because the old files that could not be restored still have temporary names.
         Err(error) => return vec![format!("warning: {error}")],
     }
 

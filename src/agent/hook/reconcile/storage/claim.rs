@@ -1,4 +1,4 @@
-//! One writer for each file: a hook locks its files in the state directory, which the hook services of a host share.
+//! Prevents two hooks from writing the same file, using lock files in the state directory that all hook services share.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -9,7 +9,7 @@ use crate::agent::hook::lock_file;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::plan::StatePlan;
 
-/// A file that cannot be claimed.
+/// A failure to lock an output file for one hook.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClaimError {
     /// The file is already claimed by the named hook.
@@ -19,7 +19,7 @@ pub(crate) enum ClaimError {
     Lock(PathBuf, io::Error),
 }
 
-/// Claims all files of a hook, or none. The claims last until the returned files are closed.
+/// Takes an exclusive lock for each output file, or for none on failure. Closing the returned files releases the locks.
 pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     let claims = plan.resolved_dests().into_iter().map(|dest| {
         let path = to_path(plan, &dest);
@@ -35,7 +35,7 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Returns whether another hook has written one of these files last, and has ended before its command succeeded.
+/// Returns whether one of the plan's output files was last written by another hook that ended with its command pending.
 pub(crate) fn inherits_pending_command(plan: &StatePlan) -> bool {
     plan.resolved_dests().into_iter().any(|dest| {
         let path = to_path(plan, &dest);

@@ -16,7 +16,7 @@ use crate::agent::hook::reconcile::output::{self, Rendered, Signature, WriteErro
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::fleet::report::Drift;
 
-/// The files as this process last inspected them.
+/// Detects external changes to a hook's output files, and remembers its last inspection of them.
 #[derive(Default)]
 pub(crate) struct DriftDetector {
     signature: Signature,
@@ -24,7 +24,7 @@ pub(crate) struct DriftDetector {
     written: BTreeMap<PathBuf, String>,
     /// For each file that was seen to exist, whether it has had the template's `mode` and `owner`.
     seen: BTreeMap<PathBuf, bool>,
-    /// Whether the last inspection has found drift that [`correct_attributes`] has yet to see.
+    /// Whether the last inspection found drift, and [`correct_attributes`] has not run since.
     pub(crate) needs_correction: bool,
 }
 
@@ -34,7 +34,7 @@ impl DriftDetector {
         self.written != record.files || self.signature != plan.signature_of_files()
     }
 
-    /// Reads the files, and returns the last foreign change of each. `now` is in seconds since 1970.
+    /// Reads the output files, and returns the last external change to each. `now` is the Unix time in seconds.
     pub(crate) fn inspect(
         &mut self,
         plan: &StatePlan,
@@ -101,7 +101,7 @@ impl DriftDetector {
             return Some(Deviation::Content(content));
         }
 
-        // Report attributes only if they matched before, because otherwise the hook file may have been edited instead.
+        // Report a wrong mode or owner only if it was correct earlier. Otherwise the cause may be an edit of the hook file.
         (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
     }
 
@@ -111,7 +111,7 @@ impl DriftDetector {
     }
 }
 
-/// Returns whether `drift: report` protects the file on disk, because the hook has written this content before.
+/// Returns whether `drift: report` forbids overwriting a file. It does while the rendering equals what the hook last wrote.
 pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
     plan.leaves_edits()
         && record.find_written(&file.dest) == Some(digest([file.content.as_bytes()]).as_str())
@@ -121,7 +121,8 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .is_ok_and(|found| found.is_file())
 }
 
-/// Restores the `mode` and `owner` of drifted files. This needs no turn, so a halted rollout leaves no secret readable.
+/// Restores the `mode` and `owner` of drifted files. It does not wait for a rollout turn, because an exposed secret
+/// would otherwise stay readable for as long as the rollout is halted.
 pub(crate) fn correct_attributes(
     plan: &StatePlan,
     record: &RenderRecord,
@@ -160,7 +161,7 @@ pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
     changes.collect()
 }
 
-/// Returns the change to remember, given the recorded one and the one that is on disk now.
+/// Merges a file's recorded drift (`known`) with its current drift (`found`), and returns the drift to record.
 fn merge(
     known: Option<ForeignChange>,
     found: Option<ForeignChange>,
@@ -171,7 +172,7 @@ fn merge(
     };
 
     match found {
-        // Keep the first time, because a failed check or a `chmod` also advances ctime.
+        // Keep the original timestamp, because a failed check or a `chmod` also advances ctime.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
         // Forget the edit instead of marking it as restored: with `drift: report`, it was reverted or replaced by a new rendering.

@@ -25,7 +25,7 @@ use crate::host::extended_attributes::ExtendedAttributes;
 /// The version of the `NAME.good` file format.
 const FORMAT: u32 = 1;
 
-/// The files of a hook at one time, by path.
+/// A snapshot of a hook's output files, by path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileSet {
     format: u32,
@@ -34,7 +34,7 @@ pub(crate) struct FileSet {
     lineage: Lineage,
 }
 
-/// A directory entry.
+/// The saved state of one output path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Entry {
@@ -66,7 +66,7 @@ impl FileSet {
         Ok(set)
     }
 
-    /// Reads the last good files. Where the hook has kept none yet, the present file counts as good.
+    /// Reads the last good files. For a path that has no saved version yet, uses the file that is on disk.
     pub(crate) fn load(plan: &StatePlan, record: &RenderRecord) -> Result<Self, WriteError> {
         let path = plan.good_path();
         let mut set = match fs::read(&path) {
@@ -80,7 +80,8 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // Prefer the current files if they match the record: they may have passed while the disk was too full to save them.
+        // Prefer the files on disk if they match the state file's digests. They may have been applied successfully
+        // while the disk was too full to save them as the last good files.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -100,7 +101,7 @@ impl FileSet {
         })
     }
 
-    /// Makes these the last good files, durably.
+    /// Durably saves this set as the last good files.
     pub(crate) fn save(&self, plan: &StatePlan) -> Result<(), WriteError> {
         let path = plan.good_path();
         let write = || {
@@ -113,7 +114,8 @@ impl FileSet {
         write().map_err(|error| WriteError::new(&path, error))
     }
 
-    /// Adds the plan's files that this set lacks, from disk. Uses the backup of a replaced file whose command is still pending.
+    /// Reads from disk each output file that this set lacks.
+    /// If a pending change has replaced a file, reads its backup instead.
     fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
         self.format = FORMAT;
         for file in &plan.files {
@@ -139,7 +141,7 @@ impl FileSet {
         Ok(())
     }
 
-    /// Replaces the content of a file by the rendered one, so that the edit of another program never counts as good.
+    /// Replaces a file's content in this set with the rendered content, so that an external edit is never saved as good.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(&file.content);
@@ -162,7 +164,7 @@ impl FileSet {
         self
     }
 
-    /// Returns the digests of its files. The digest of a link or of a missing file is empty.
+    /// Returns the digest of each file in this set. The digest of a link or of a missing file is empty.
     pub(crate) fn to_digests(&self) -> BTreeMap<PathBuf, String> {
         let files = self.files.iter();
         files
@@ -214,7 +216,7 @@ impl FileSet {
         contents.collect()
     }
 
-    /// Returns whether a file last passed with another `mode` or `owner` than its template has now.
+    /// Returns whether the template's `mode` or `owner` differs from that of the file's last good version.
     pub(crate) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
         let saved = fs::read(plan.good_path()).and_then(|bytes| Self::parse(&bytes));
         let Some(Entry::File {
@@ -229,12 +231,12 @@ impl FileSet {
             || file.owner.group.is_some_and(|wanted| wanted != group)
     }
 
-    /// Returns whether none of its files exists.
+    /// Returns whether every path in this set is recorded as absent.
     pub(crate) fn is_empty(&self) -> bool {
         self.files.values().all(|entry| *entry == Entry::Absent)
     }
 
-    /// Returns whether its files have these digests, by path.
+    /// Returns whether every file in this set matches its entry in `digests`.
     pub(crate) fn has_digests(&self, digests: &BTreeMap<PathBuf, String>) -> bool {
         let mut files = self.files.iter();
         files.all(|(dest, entry)| digests.get(dest).is_some_and(|digest| entry.has(digest)))
@@ -248,7 +250,7 @@ impl FileSet {
         })
     }
 
-    /// Puts its files in place, durably. A failure does not keep the other files from being restored.
+    /// Durably writes this set back to disk. If one file fails, the other files are still restored.
     pub(crate) fn restore(&self) -> Result<(), WriteError> {
         let results = self.files.iter().map(|(dest, entry)| {
             if Entry::read(dest).is_ok_and(|found| found == *entry) {
@@ -328,7 +330,8 @@ impl Entry {
 
                 match atomic_file::create_with(&new, &content[..], attributes, extended.as_ref()) {
                     Ok(_) => output::install(&new, &path)?,
-                    // On a full disk, overwrite the bad file to reuse its blocks. An interrupted rollback is repeated.
+                    // On a full disk, overwrite the bad file to reuse its blocks. This is not atomic,
+                    // but an interrupted rollback runs again.
                     Err(error)
                         if atomic_file::is_full(&error)
                             && path

@@ -1,7 +1,8 @@
 //! Keeps the files that last succeeded on a whole rollout, as a rollback target.
 //!
-//! A host's last good files have passed only on that host, and may still fail later. So the host also keeps the files that
-//! they have replaced, and the cluster tells it at its next turn which of the two are proven.
+//! A host's last good files were verified only on that host, and may still fail later. So the host also keeps the previous
+//! set of files.
+//! At the host's next turn, the cluster tells it which set is *proven*, meaning that it succeeded on all hosts.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,10 +15,11 @@ const VERSIONS_MAX: usize = 16;
 /// The content of each file, in base64.
 pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
-/// The key versions behind the last good files, and the files that came before. Releases before 0.4.0 ignore and drop it.
+/// The history of the last good files: the key versions that they were rendered from, and the files that they replaced.
+/// Releases before 0.4.0 ignore this history, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The digests of the values that have rendered the last good files, the newest first.
+    /// The digests of the key values from which the last good files were rendered, newest first.
     values: Vec<String>,
     earlier: Option<EarlierFiles>,
 }
@@ -49,7 +51,8 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Drops the earlier files, unless the rollout's proven `state` rendered them and not the last good files.
+    /// Keeps the earlier files only if they were rendered from the rollout's proven `state`, and the last good
+    /// files were not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -63,7 +66,7 @@ impl Lineage {
         }
     }
 
-    /// Returns the lineage and the contents of the predecessor.
+    /// Returns the lineage and the contents of the files that preceded the last good files, if they were kept.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((
@@ -76,7 +79,7 @@ impl Lineage {
     }
 }
 
-/// Returns the part of a state that all hosts agree on; see `View::has_values_of`.
+/// Extracts the digest of the key values from a rollout state. All hosts agree on this part; see `View::has_values_of`.
 fn to_values(state: &str) -> String {
     state.split('+').next().unwrap_or_default().to_owned()
 }

@@ -33,7 +33,7 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Records that the hook follows the cluster of this tree. Writes only if that or the names of the keys have changed.
+    /// Records the cluster and the key names of `tree`. Skips the write if both are unchanged.
     pub(crate) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
         let sample = tree.parts().iter().flat_map(|part| {
             let keys = part.list_keys();
@@ -96,7 +96,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // One key proves that the data is back if an operator wrote it (it is permanent), or if the cluster got all keys at once.
+    // A single key proves that the data was restored if the key is permanent, which means that an operator wrote it.
+    // Any key suffices if the cluster received all keys at once, as from a backup.
     // Otherwise wait for every key, because announcers return one by one and a load balancer needs all of them.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 

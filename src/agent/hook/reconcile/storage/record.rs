@@ -1,6 +1,6 @@
 //! The JSON state file in which a state-based hook records what it last applied.
 //!
-//! Format 1 has no number. Format 2 adds `format` and `progress`, and is only written by a guarded hook.
+//! Format 1 has no version field. Format 2 adds `format` and `progress`, and is only written by a guarded hook.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,13 +17,13 @@ use crate::agent::services::LocalService;
 use crate::fleet::rollout::Phase;
 use crate::host::atomic_file;
 
-/// The number of the newest format.
+/// The newest version of the state file's format.
 const FORMAT: u32 = 2;
 
 /// The value of `verified` for a hook without `verify`.
 pub(crate) const NO_VERIFY: &str = "none";
 
-/// The last result of a hook.
+/// The content of a hook's state file: what it last applied, and the progress of any unfinished change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, expecting = "struct Record")]
 pub(crate) struct RenderRecord {
@@ -56,7 +56,7 @@ pub(crate) struct RenderRecord {
     /// The digest of an attempt that was interrupted after its command had succeeded. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
-    /// The last change of each file by another program. 0.3.0 ignores them.
+    /// The last external change to each output file. Release 0.3.0 ignores this field.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) drift: BTreeMap<PathBuf, ForeignChange>,
     /// The digest of the last `verify` that has passed. Releases before 0.4.0 ignore it.
@@ -71,7 +71,7 @@ pub(crate) struct RenderRecord {
     /// The last successful version of a hook that is defined in a key. Releases before 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
-    /// Whether the hook had passed before its key was edited.
+    /// Whether the hook had succeeded with a different watched key, before its `key` setting was edited.
     #[serde(skip)]
     pub(crate) had_other_key: bool,
 }
@@ -80,7 +80,7 @@ pub(crate) struct RenderRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForeignChange {
     pub(crate) deviation: Deviation,
-    /// Seconds since 1970.
+    /// The Unix time of the change, in seconds.
     pub(crate) time: u64,
     pub(crate) is_restored: bool,
 }
@@ -97,7 +97,7 @@ pub(crate) enum Deviation {
     Attributes,
 }
 
-/// The reason why a hook cannot be asked for another try.
+/// The reason why `hook retry` failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RetryError {
     #[error("cannot use {0}: {1} (is it a hook with templates that has run on this host?)")]
@@ -111,7 +111,7 @@ pub(crate) enum RetryError {
 }
 
 impl RenderRecord {
-    /// Reads a state file without its lock. One that is missing, damaged or open to other users counts as empty.
+    /// Reads a state file without locking it. Returns an empty record if the file is missing, damaged or not private.
     pub(crate) fn peek(path: &Path) -> Self {
         if check_private_file(path).is_err() {
             return Self::default();
@@ -126,18 +126,19 @@ impl RenderRecord {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // Record that there was no `verify`, so that the first one of a previously unguarded hook counts as an edit.
+        // Record that a previously unguarded hook had no `verify`, so that a newly added `verify` is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard progress that relies on a guard or on rollback files that are gone. A pending command still runs.
+        // Discard the saved progress if the hook is no longer guarded or no longer rolls back. A pending command still runs.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
 
-        // Settle a change without a pending command: it touched no file or has passed, and its turn may have been released.
+        // Mark an interrupted change as settled if no command is pending: it either touched no file or has succeeded.
+        // It must not be resumed, because its rollout turn may already have been released.
         if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
             self.progress = Some(Progress::Settled);
         }
@@ -154,7 +155,8 @@ impl RenderRecord {
         digest.filter(|digest| !digest.is_empty())
     }
 
-    /// Forgets the digests of the files that are about to get `next`, so that a crash does not make them look like drift.
+    /// Clears the digest of each file whose digest in `next` differs. After a crash during the replacement,
+    /// the hook's own writes are then not mistaken for drift.
     pub(crate) fn forget_replaced(&mut self, next: &BTreeMap<PathBuf, String>) {
         for (dest, digest) in &mut self.files {
             if next.get(dest).is_some_and(|next| next != digest) {
@@ -167,7 +169,7 @@ impl RenderRecord {
         self.index == 0 && !self.was_whole
     }
 
-    /// Ends a change or a rollback.
+    /// Clears the pending command and its related state, once a change or a rollback has finished.
     pub(crate) fn end_command(&mut self) {
         self.is_command_pending = false;
         self.holding = None;
@@ -273,7 +275,8 @@ impl RecordFile {
                 Some(Progress::Settled | Progress::Undone { .. })
             );
         match replace_file(&self.path, &text) {
-            // On a full disk, overwrite in place, because the turn lasts until this is saved. A torn file counts as missing.
+            // On a full disk, overwrite in place, because the host holds its rollout turn until the state file is saved.
+            // A torn write is tolerable, because a damaged state file is treated as missing.
             Err(error) if ends_change && atomic_file::is_full(&error) => {
                 atomic_file::overwrite_json(&self.path, &text)
                     .map_err(|_| error)?

@@ -1,7 +1,7 @@
 //! Files in the state directory that record which rollouts this host's hooks have joined.
 //!
-//! A hook writes its note, `.DIGEST.rollout`, before its first request. The note outlives the hook's file, so that the hook
-//! service can end the registration of a hook that was removed or changed, also while it was not running.
+//! A hook writes a note file, `.DIGEST.rollout`, before its first request. The note remains when the hook file is removed
+//! or changed. The hook service can therefore leave the old rollout, even if the service was stopped during the edit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -27,7 +27,7 @@ const FORMAT: u32 = 1;
 
 const EXTENSION: &str = "rollout";
 
-/// The longest wait for the response to a request, and the delay before one is repeated.
+/// The timeout of a rollout request, and also the delay before retrying the request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +45,7 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Notes durably, beside the file `state`, that a hook of this directory takes part in a rollout.
+    /// Writes and locks a note file beside the `state` file, recording that a hook in `directory` has joined the rollout.
     pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
@@ -109,7 +109,7 @@ impl Note {
     }
 }
 
-/// Returns the rollout of a hook.
+/// Returns the identifier of a hook's rollout.
 pub(crate) fn to_group(name: &str, subject: &Subject) -> Group {
     Group {
         api: subject.api,
@@ -118,7 +118,7 @@ pub(crate) fn to_group(name: &str, subject: &Subject) -> Group {
     }
 }
 
-/// Ends the obsolete registrations of a state directory: now, and whenever `wake` is notified. Never returns.
+/// Leaves obsolete rollouts at startup and whenever `wake` is notified, retrying failed requests. Never returns.
 pub(crate) async fn keep_leaving(state: &Path, client: &Client, wake: &Notify, print: PrintLine) {
     loop {
         let mut print_errors = print;
@@ -130,7 +130,7 @@ pub(crate) async fn keep_leaving(state: &Path, client: &Client, wake: &Notify, p
     }
 }
 
-/// Ends the obsolete registrations of a state directory. Returns whether no request has failed.
+/// Leaves each rollout whose note file in the `state` directory is obsolete. Returns false if a request must be retried.
 pub(crate) async fn leave_obsolete(
     state: &Path,
     client: &Client,

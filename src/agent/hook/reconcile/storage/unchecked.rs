@@ -23,7 +23,7 @@ const FORMAT: u32 = 1;
 pub(crate) struct UncheckedFiles {
     plan: Arc<StatePlan>,
     dests: Vec<PathBuf>,
-    /// The new files as they were when the check passed.
+    /// The metadata of the new files at the time when the check passed.
     passed: Signature,
 }
 
@@ -75,12 +75,12 @@ impl UncheckedFiles {
         self.passed = output::signature(&self.dests);
     }
 
-    /// Returns whether the files are still those that have passed the check.
+    /// Returns whether the files are unmodified since the check passed.
     pub(crate) fn is_intact(&self) -> bool {
         self.passed == output::signature(&self.dests)
     }
 
-    /// Keeps the new files, durably.
+    /// Makes the new files permanent by removing the undo journal.
     pub(crate) fn commit(self) -> Result<(), WriteError> {
         remove_journal(&self.plan)
     }
@@ -93,7 +93,7 @@ impl UncheckedFiles {
 
 impl Drop for UncheckedFiles {
     fn drop(&mut self) {
-        // After an error the journal and the old files stay, so the next attempt tries again and reports the error.
+        // If restoring fails, keep the journal and the old files, so that the next attempt can retry and report the error.
         if restore_old_files(&self.plan).is_err() {
             return;
         }

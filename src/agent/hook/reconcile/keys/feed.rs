@@ -1,4 +1,4 @@
-//! One listing and one watch for all hooks by state on the same key. Events update the listing in place.
+//! A feed shares one listing and one watch among all state hooks with the same keys. Events update the listing in place.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::client::Client;
 
 pub(crate) use super::follower::FeedState;
 
-/// The number of requests that may be queued; further hooks wait.
+/// The capacity of a feed's queue of snapshot requests. Hooks wait while the queue is full.
 const REQUESTS_MAX: usize = 1024;
 
 /// The feeds of a process, by subject.
@@ -59,7 +59,7 @@ impl Feed {
         self.request(false)
     }
 
-    /// Returns the keys with all committed changes, and otherwise acts as [`Feed::snapshot`].
+    /// Like [`Feed::snapshot`], but linearizable: the result includes every change that the cluster has committed.
     pub(crate) fn read_latest(&self) -> impl Future<Output = Option<Arc<Tree>>> + use<> {
         self.request(true)
     }

@@ -1,6 +1,6 @@
 //! The task behind a feed. It lists the keys once, follows their events, and serves consistent snapshots to hooks.
 //!
-//! After an interruption the watches resume. The keys are listed again only if the rights or the store may have changed.
+//! After an interruption the watches resume. The keys are listed again only if permissions or the store may have changed.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -25,8 +25,8 @@ use crate::util::backoff::{Backoff, jitter};
 /// The delays before the watches are started again.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
 
-/// The time between listings, for changes without a visible event: a directory that a hidden key creates, or the
-/// removal of one that the hook may read only in part.
+/// The interval between full v2 listings. They catch two changes that send no visible event: a hidden key creating its
+/// parent directory, and the removal of a directory that the hook may only partly read.
 const LIST_EVERY: Duration = Duration::from_secs(600);
 
 /// A hook's request for the keys.
@@ -50,17 +50,16 @@ pub(crate) struct FeedState {
     pub(crate) outage: Option<String>,
     /// Whether a member has responded at any time.
     pub(crate) was_reached: bool,
-    /// Warnings about the keys.
     pub(crate) warnings: Warnings,
     /// The warning that the user may read only a part of the keys.
     pub(crate) unreadable: Option<String>,
-    /// Whether a subject has no keys.
+    /// Whether any of the watched keys is missing or is an empty directory.
     pub(crate) is_empty: bool,
-    /// The number of v3 keys that templates do not see.
+    /// The number of v3 keys that are hidden from templates because they are not clean paths.
     pub(crate) omitted: usize,
 }
 
-/// The task of a feed.
+/// The background task that keeps a feed's keys up to date and serves snapshots of them.
 pub(crate) struct Follower {
     client: Arc<Client>,
     /// The watched subjects. There is at least one, and they differ only in their keys.
@@ -68,7 +67,7 @@ pub(crate) struct Follower {
     state: watch::Sender<FeedState>,
     queue: mpsc::Receiver<TreeRequest>,
     replica: Replica,
-    /// The member of each watch; none while that watch is not established.
+    /// The cluster member that serves each watch; `None` while the watch is not established.
     members: Vec<Option<Address>>,
     phase: Phase,
     /// The index at which the feed last became live.
@@ -81,7 +80,7 @@ pub(crate) struct Follower {
     list_at: Instant,
 }
 
-/// The relation between a feed's keys and the store.
+/// How far a feed is synchronized with the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// Events cannot bring the keys up to date.
@@ -176,7 +175,7 @@ impl Follower {
         }
     }
 
-    /// Handles an item of the watch at position `at`. Breaks if all watches must start anew.
+    /// Handles an update from the watch at position `at`. Returns `Break` if all watches must be restarted.
     async fn handle(
         &mut self,
         update: Update,
@@ -235,7 +234,8 @@ impl Follower {
         }
     }
 
-    /// Brings the keys to the index at which the last watch was established. Breaks if a watch needs another range.
+    /// Advances the keys to `index`, at which the last watch was established.
+    /// Returns `Break` if a watch's range must change.
     async fn catch_up(
         &mut self,
         index: u64,
@@ -279,7 +279,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Lists the keys of the same store again, and makes all hooks render.
+    /// Lists the keys again, at the current index or later, and triggers a rendering in all subscribed hooks.
     async fn relist(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         self.list(at_least.max(self.replica.index())).await?;
         self.go_live();
@@ -298,7 +298,7 @@ impl Follower {
         }
 
         if self.replica.apply(at, changes) {
-            // Do not ask the member while the due events keep coming.
+            // Postpone the barrier probe while events are still arriving.
             self.probe_at = self.settle_by.min(Instant::now() + PROBE_AFTER);
             if self.phase == Phase::Live {
                 self.publish(true);
@@ -343,7 +343,7 @@ impl Follower {
 
         let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
         if is_linearizable || !self.has_all_events() {
-            // Compare the keys before and after the listing, because other hooks get no events for the changes that it includes.
+            // Notify the other hooks if the listing changes the keys, because events that a listing includes are skipped.
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
@@ -392,7 +392,7 @@ impl Follower {
             return Ok(());
         };
 
-        // Ask one after the other, so that one connection is enough.
+        // Probe sequentially, so that one connection is enough.
         for at in 0..self.subjects.len() {
             match timeout_at(self.settle_by, self.has_reached(at, barrier)).await {
                 Ok(Ok(true)) => self.replica.advance(at, barrier),
@@ -401,7 +401,7 @@ impl Follower {
             }
         }
 
-        // Ask less often the longer the events take.
+        // Back off in proportion to the time already spent waiting for the events.
         let waited = Instant::now() + SETTLE_MAX - self.settle_by;
         self.probe_at = Instant::now() + PROBE_AFTER.max(waited / 2);
         Ok(())
@@ -418,7 +418,7 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // If no key was written, the same number of keys shows that none was deleted either.
+            // The tree is current if no key was written and the key count is unchanged, which rules out deletions.
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));
@@ -431,7 +431,7 @@ impl Follower {
         Ok(fetch_progress(&self.client, member, &rest).await >= Some(barrier))
     }
 
-    /// Serves the waiting requests if all parts have reached the barrier, and goes on with the later events.
+    /// Once every watch has reached the barrier, serves the waiting requests and then applies the buffered events.
     fn pass_barrier(&mut self) {
         let reached = self.replica.reached();
         let Some(barrier) = self.replica.barrier.filter(|barrier| reached >= *barrier) else {

@@ -60,7 +60,7 @@ impl Pattern {
         Some(Self(terms))
     }
 
-    /// Returns the pattern for the same keys below a directory.
+    /// Prefixes the pattern with `directory`, which is matched literally.
     pub(crate) fn below(self, directory: &str) -> Self {
         Self(directory.chars().map(Term::Letter).chain(self.0).collect())
     }

@@ -1,7 +1,8 @@
 //! Combines the events of a hook's watches into consistent snapshots of its keys. This module does no I/O.
 //!
-//! The watches of several keys have no common order, and a v2 transaction arrives as several events. A barrier is an index
-//! between two transactions that no applied event exceeds. Later events are held back until each part has reached it.
+//! Events from different watches are not ordered, and a v2 transaction arrives as several events. A snapshot is therefore
+//! taken at a *barrier*: an index on a transaction boundary, at or after every event applied so far. Events beyond the
+//! barrier are buffered until every watch has reached it.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::agent::hook::v3::{Warnings, to_index};
 use crate::agent::hook::watch::Changes;
 use crate::proto::Event;
 
-/// A tree for each key of a hook.
+/// The local copy of a hook's keys, with one tree per watch.
 pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
@@ -57,7 +58,7 @@ impl Replica {
         self.trees().map(|tree| tree.index).max().unwrap_or(0)
     }
 
-    /// Returns the index up to which all parts have their changes.
+    /// Returns the index up to which every watch has delivered all its changes.
     pub(crate) fn reached(&self) -> u64 {
         let indices = self.parts.iter().map(|part| part.reached);
         indices.min().unwrap_or(0)
@@ -72,7 +73,8 @@ impl Replica {
         self.snapshot.clone()
     }
 
-    /// Replaces the parts by a listing that is later than all changes so far. Returns the last index that was held back.
+    /// Replaces all trees with a fresh listing, which must include every change received so far.
+    /// Discards the buffered changes, and returns their highest index.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -83,7 +85,7 @@ impl Replica {
         held.iter().map(|(_, changes)| changes.last_index()).max()
     }
 
-    /// Applies the changes of a watch, as far as the barrier allows. Returns whether it has applied any.
+    /// Applies a watch's changes up to the barrier, and buffers the rest. Returns whether any change was applied.
     pub(crate) fn apply(&mut self, at: usize, mut changes: Changes) -> bool {
         let last = changes.last_index();
         let limit = self.barrier.unwrap_or(u64::MAX);
@@ -96,7 +98,8 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop late events, because a part can reach a barrier without those of a key that was created and deleted again.
+                // Drop events at or below `reached`. They can arrive late if a key was created and then deleted,
+                // because the barrier probe does not detect such a key.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -124,7 +127,8 @@ impl Replica {
         part.reached = part.reached.max(index.min(limit));
     }
 
-    /// Takes the snapshot at an index that all parts have reached, and lifts the barrier. Returns the changes that it held.
+    /// Takes a snapshot at `index`, which every watch must have reached.
+    /// Lifts the barrier, and returns the buffered changes.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

@@ -18,7 +18,8 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The v2 events or the v3 revisions, from the wanted index on.
     Store,
-    /// The events or revisions since the oldest later write that is still in effect, for a wanted index that is too old.
+    /// Like `Store`, for a wanted index that is no longer retained. Goes back only to the oldest write after that index
+    /// whose value is still current.
     RecentStore,
     /// The history of a tracked prefix.
     History,
@@ -41,7 +42,7 @@ pub(crate) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // Ignore a failure, because this part may be unchanged. The digest comparison below decides.
+            // Ignore a failure, because these keys may not have changed. The digest comparison below rejects a wrong result.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),
@@ -94,7 +95,7 @@ async fn rewind(
     Some(())
 }
 
-/// Returns the lowest index above `after` at which a present key was last written.
+/// Returns the lowest modification index greater than `after` among the keys that currently exist.
 async fn find_first_write(client: &Client, subject: &Subject, after: u64) -> Option<u64> {
     let mut indices = Vec::new();
     if subject.api == Api::V3 {

@@ -1,6 +1,6 @@
 //! Reading all keys of a hook from one state of the store.
 //!
-//! v3 ranges are read at one revision. v2 cannot read the past, so each listing is advanced to the index of the latest one.
+//! v3 ranges are read at one revision. v2 has no historical reads, so older listings are advanced to the newest one's index.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
 use crate::client::watch::{Change, fetch_progress, fetch_status};
 
-/// The time without events after which the member is asked whether more are due.
+/// The idle time on a watch after which the member is probed for outstanding events.
 pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(10);
 
-/// The longest wait for due events; then the keys are listed instead.
+/// The timeout for outstanding watch events to arrive. After it, the keys are listed again instead.
 pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 
 /// The maximum number of attempts to read several keys from one store state.
@@ -44,7 +44,7 @@ impl KeyReadError {
     }
 }
 
-/// Reads one or more keys, and returns the index of the store and their state, as a rollout identifies it. Linearizable.
+/// Reads the keys linearizably. Returns the store index, and the digest by which a rollout identifies their values.
 pub(crate) async fn read_state(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -53,8 +53,8 @@ pub(crate) async fn read_state(
     Ok((tree.index, tree.to_state()))
 }
 
-/// Returns a tree for each subject, all from one state. Linearizable. A v2 member is given time to reach `at_least`.
-/// Keys that may no longer be read keep their values from the `earlier` trees.
+/// Reads a consistent, linearizable snapshot with one tree per subject. In v2, waits for the member to reach index
+/// `at_least`. Keys that have become unreadable keep their values from the `earlier` trees.
 pub(crate) async fn read_parts(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -83,7 +83,8 @@ pub(crate) async fn read_parts(
     }
 }
 
-/// Lists one subject: in v3 at the revision `index`, in v2 at that index or a later one. 0 stands for the present.
+/// Lists one subject. v3 reads at revision `index`, and v2 reads at `index` or later.
+/// An `index` of 0 reads the current keys.
 pub(crate) async fn read_part(
     client: &Client,
     subject: &Subject,
@@ -121,10 +122,10 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Brings all parts to the state of the last one, or returns the subject for which that fails.
+/// Advances all trees in `parts` to the index of the last tree. On failure, returns the subject that could not be advanced.
 ///
-/// With `may_compare`, a part that a second listing finds unchanged counts too. That needs no events, but overlooks a key
-/// that is created and deleted between the two.
+/// With `may_compare`, a tree is also accepted if a second listing finds it unchanged. This needs no events, but misses
+/// a key that is created and deleted between the two listings.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],
@@ -161,7 +162,7 @@ async fn align<'s>(
     Ok(())
 }
 
-/// Applies the v2 events up to an index. Returns `None` if the member cannot show that it has sent them all.
+/// Applies the v2 events up to index `until` to `tree`. Returns `None` if the member cannot confirm that it sent them all.
 async fn replay(
     client: &Arc<Client>,
     subject: &Subject,
@@ -178,7 +179,7 @@ async fn replay(
     Some(())
 }
 
-/// Reads the v2 events between two indices, if the member can show that it has sent them all.
+/// Reads the v2 events between two indices. Returns `None` if the member cannot confirm that it sent them all.
 pub(crate) async fn read_events(
     client: &Arc<Client>,
     subject: &Subject,

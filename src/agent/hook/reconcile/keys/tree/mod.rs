@@ -1,6 +1,6 @@
 //! An in-memory copy of the keys that a hook watches.
 //!
-//! v3 keys are split at `/`, so a node may have a value and children. Those without a leading slash get one in the tree.
+//! v3 keys are split at `/`, so a node may have both a value and children. The tree adds a leading slash if a key lacks it.
 
 mod pages;
 
@@ -22,19 +22,19 @@ use pages::RemoteNodes;
 
 pub(crate) use pages::{PageIndex, Pages};
 
-/// The keys at one index. A clone shares their structure.
+/// A snapshot of the watched keys at one store index. Cloning is cheap, because clones share their nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
-    /// The first key of the hook.
+    /// The normalized path of the hook's first watched key.
     pub(crate) root: String,
-    /// The tree of each watched key, if the hook has several. A joined tree is never modified.
+    /// One subtree per watched key, if the hook watches several keys. A tree with subtrees is never modified.
     parts: Vec<Tree>,
     api: Api,
     /// Whether the keys have no leading slash in the store.
     is_relative: bool,
-    /// The index of the store.
+    /// The v2 index or v3 revision of this snapshot.
     pub(crate) index: u64,
-    /// The highest modified index in its v2 listing.
+    /// The highest `modified_index` in the v2 listing from which the tree was built.
     pub(crate) modified: u64,
     /// The id of the cluster from which the keys were listed.
     pub(crate) cluster: Option<String>,
@@ -42,7 +42,7 @@ pub(crate) struct Tree {
     pub(crate) is_oxetcd: bool,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
-    /// The nodes as the sandbox process sees them. If set, lookups use this instead of `nodes`.
+    /// In the sandbox process, the nodes that are fetched from the parent on demand. If set, lookups ignore `nodes`.
     remote: Option<Arc<RemoteNodes>>,
     /// The v3 keys that are not clean paths, with their values.
     omitted: OrdMap<Bytes, Bytes>,
@@ -50,7 +50,7 @@ pub(crate) struct Tree {
     pub(crate) range_keys: usize,
     /// Whether the tree may lack keys that the user may not read.
     pub(crate) is_partial: bool,
-    /// The part of the keys that its watch follows.
+    /// How much of the watched range the hook has permission to watch.
     pub(crate) coverage: Coverage,
     /// Whether the tree retains keys from an earlier listing that the user may no longer read.
     has_kept_keys: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Tree {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TreeNode {
     pub(crate) key: Arc<str>,
-    /// The value of a file, if that is text.
+    /// The node's value, if it is valid UTF-8.
     pub(crate) value: Option<Arc<str>>,
     /// The value of a v3 key, if that is not UTF-8.
     pub(crate) binary: Option<Bytes>,
@@ -124,7 +124,7 @@ impl Tree {
         let mut tree = parts[0].clone();
         if parts.len() > 1 {
             for part in &parts[1..] {
-                // Insert into the larger map, whose structure stays shared.
+                // Insert the smaller map into the larger map, so that most nodes are shared instead of copied.
                 let mut smaller = part.nodes.clone();
                 if smaller.len() > tree.nodes.len() {
                     std::mem::swap(&mut smaller, &mut tree.nodes);
@@ -140,7 +140,7 @@ impl Tree {
         tree
     }
 
-    /// Returns the tree of each key of the hook.
+    /// Returns one subtree per watched key. If the hook watches a single key, returns this tree itself.
     pub(crate) fn parts(&self) -> &[Self] {
         if self.parts.is_empty() {
             std::slice::from_ref(self)
@@ -149,7 +149,7 @@ impl Tree {
         }
     }
 
-    /// Sets or removes a watched key as `etcdctl apply` would, which removes the directories that it empties.
+    /// Simulates setting or removing a key. Like `etcdctl apply`, it also removes directories that become empty.
     pub(crate) fn assume(&mut self, key: &str, value: Option<&[u8]>, warnings: &mut Warnings) {
         let value = value.map(|value| match self.api {
             Api::V2 => Bytes::from(String::from_utf8_lossy(value).into_owned()),
@@ -257,7 +257,7 @@ impl Tree {
         missing.map(|node| node.stored_key().to_owned()).collect()
     }
 
-    /// Copies keys from an earlier tree.
+    /// Copies `keys` from the `earlier` tree, so that keys that have become unreadable keep their last values.
     pub(crate) fn keep(
         &mut self,
         earlier: &Self,
@@ -289,7 +289,7 @@ impl Tree {
         self.is_empty() && (self.nodes.is_empty() || self.root == "/")
     }
 
-    /// Returns the number of v3 keys that templates do not see.
+    /// Returns the number of v3 keys that are hidden from templates because they are not clean paths.
     pub(crate) fn count_omitted(&self) -> usize {
         self.omitted.len()
     }
@@ -413,7 +413,7 @@ impl Tree {
         next.filter(|node| *node.key == *key)
     }
 
-    /// Returns the nodes of one depth whose keys begin with `prefix`, by key.
+    /// Returns the nodes at `depth` whose keys begin with `prefix`, sorted by key.
     pub(crate) fn scan(
         &self,
         depth: usize,
@@ -430,7 +430,7 @@ impl Tree {
         from.take_while(move |node| node.key.starts_with(&prefix))
     }
 
-    /// Returns the nodes directly in a directory, by name.
+    /// Returns the direct children of a directory, sorted by name.
     pub(crate) fn children<'t>(
         &'t self,
         key: &str,
@@ -438,7 +438,7 @@ impl Tree {
         self.scan(depth(key) + 1, format!("{}/", key.trim_end_matches('/')))
     }
 
-    /// Returns all nodes below a directory, by key.
+    /// Returns all descendants of a directory, sorted by key.
     pub(crate) fn below(&self, key: &str) -> Vec<&Arc<TreeNode>> {
         let mut nodes = Vec::new();
         for depth in depth(key) + 1.. {
@@ -507,7 +507,7 @@ impl TreeNode {
         &self.key[usize::from(self.is_relative)..]
     }
 
-    /// Returns its value, whether that is text or not.
+    /// Returns the node's text or binary value as bytes.
     pub(crate) fn bytes(&self) -> Option<&[u8]> {
         let text = self.value.as_deref().map(str::as_bytes);
         text.or(self.binary.as_deref())
@@ -526,7 +526,7 @@ impl TreeNode {
         )
     }
 
-    /// Returns the last component of its key.
+    /// Returns the last path component of the node's key.
     pub(crate) fn name(&self) -> &str {
         self.key.rsplit('/').next().unwrap_or_default()
     }

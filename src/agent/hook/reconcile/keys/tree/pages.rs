@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Tree, TreeNode, depth};
 use crate::agent::hook::subject::Api;
 
-/// The size of the keys and values at which a page ends. It trades round trips against nodes that no template reads.
+/// The target size of a page's keys and values. Larger pages need fewer round trips, but transfer more unused nodes.
 const PAGE_BYTES: usize = 32 << 10;
 
 /// The flags of an encoded node.
@@ -26,7 +26,7 @@ pub(crate) struct Pages<'t> {
     pages: Vec<Vec<&'t TreeNode>>,
 }
 
-/// The description of a tree, from which the child process knows the page of each key.
+/// The index that tells the child process which page contains a key.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PageIndex {
     roots: Vec<String>,
@@ -123,7 +123,7 @@ impl PageIndex {
 }
 
 impl RemoteNodes {
-    /// Returns the nodes of one depth, from the first whose key is not less than `key`.
+    /// Returns the nodes at `depth` in key order, starting at `key` or the next greater key.
     pub(super) fn list_from<'n>(
         &'n self,
         depth: usize,

@@ -1,4 +1,4 @@
-//! Renders the templates of a hook from keys in memory. It needs no server, no state, and none of the hook's users.
+//! Renders a hook's templates from keys in memory. It needs no server or state file, and the hook's users need not exist.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) struct OfflineRendering {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Renders a hook as its service would if the store had only `keys`, of which a later one overrides an earlier one.
+/// Renders a hook as the hook service would if the store contained only `keys`. If a key is repeated, its last value wins.
 ///
 /// A relative `source` is below `directory`. `env()` sees only the `environment` of the hook file.
 pub(crate) fn render_offline(
@@ -103,7 +103,7 @@ fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
         Some(_) | None => false,
     };
 
-    // Go backwards, because the tree keeps the first of two children with the same key.
+    // Iterate in reverse so that the last value of a repeated key wins, because the tree keeps the first duplicate.
     let mut nodes = Vec::new();
     for (key, value) in keys.iter().rev() {
         let key = clean(key);
@@ -126,7 +126,7 @@ fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
     Tree::new(&subject.key, 0, exists.then_some(listing))
 }
 
-/// Returns a v2 file, or without a value, a directory.
+/// Returns a v2 file node, or a directory node if `value` is `None`.
 fn to_node(key: &str, value: Option<&[u8]>) -> Node {
     Node {
         key: key.to_owned(),

@@ -76,7 +76,8 @@ impl From<ApplyError> for OnceError {
 ///
 /// # Errors
 ///
-/// [`OnceError::Blocked`] if the files are still missing at the deadline, and [`OnceError::Failed`] at once.
+/// [`OnceError::Blocked`] if the files are still missing at the deadline.
+/// [`OnceError::Failed`] is returned without retrying.
 pub(crate) async fn write_once(
     plan: StatePlan,
     client: &Arc<Client>,
@@ -93,7 +94,8 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // Accept the previous version's files too, because the service uses them while a version with other paths awaits its turn.
+        // Also accept the previous hook version's files. The service still uses them while a new version
+        // with different output paths waits for its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -116,9 +118,11 @@ pub(crate) async fn write_once(
     }
 }
 
-/// Waits until no [`write_once`] works on a hook, and keeps further ones out until the returned file is closed.
+/// Takes the exclusive lock that [`write_once`] holds while it works on this hook.
+/// Closing the returned file releases the lock.
 ///
-/// A starting hook service thus waits for such a run, instead of failing at the lock of the state file.
+/// A starting hook service takes this lock first, so that it waits for `hook write` instead of finding the state
+/// file locked.
 pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
     let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
     loop {
@@ -189,7 +193,7 @@ fn is_first_run(attempt: &Attempt) -> bool {
             .all(Option::is_none)
 }
 
-/// Restores the files that passed last if they are gone, as in `/run` after a boot.
+/// Restores the last good files if they are missing, as in `/run` after a reboot.
 async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
     let needs_service = OnceError::blocked(
         "only etcd-hooks.service changes the files of a hook with `rollout` or `on-failure: rollback`, and it is not running",
@@ -204,7 +208,8 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // Without saved files, render the keys, but only accept the last written content, and only if that change did not fail.
+    // There are no saved files to restore, so render the current keys. Accept the result only if it equals
+    // what the hook last wrote, and that change did not fail.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -218,7 +223,7 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
     install(attempt, prepared).await
 }
 
-/// Renders the present keys.
+/// Reads the current keys from the cluster, and renders the hook's templates.
 async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     let Attempt { plan, client, .. } = attempt;
     let subjects = plan.watched_subjects();
@@ -260,7 +265,7 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     Ok(prepared)
 }
 
-/// Fails unless a new host may take these keys without a turn.
+/// Fails unless the rollout allows a new host to apply the `prepared` rendering without a turn.
 async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
     // Refuse with partial read access, because the cluster lists a rollout only for a user who may read all of its keys.
     if prepared.is_partial || matches!(prepared.gap, Some(Gap::Below | Gap::Stale)) {
@@ -326,7 +331,7 @@ async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceEr
     Ok(())
 }
 
-/// Returns whether the files are those that the hook has written or rolled back to. Needs no lock.
+/// Returns whether the files that the hook last wrote or restored are in place. Needs no lock.
 fn has_usable_files(plan: &StatePlan) -> bool {
     if has_unchecked_files(plan) {
         return false;
@@ -335,7 +340,8 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // Accept the last good files although some may be absent, because a rollback removes added files before its restart.
+    // Accept the last good files even if some output files are absent. A rollback removes newly added files
+    // before it restarts the service.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {

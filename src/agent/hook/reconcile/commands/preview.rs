@@ -20,7 +20,8 @@ use crate::client::Client;
 /// The number of unchanged lines around each difference.
 const CONTEXT: usize = 3;
 
-/// The time for all diffs of a dry run. Finding the shortest diff takes quadratic time, and a longer one is correct too.
+/// The time budget for all diffs of a dry run. A minimal diff takes quadratic time to find.
+/// When the budget runs out, diffs are still correct but may be longer.
 const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The minimum time for each file's diff, even when `DIFF_TIME_MAX` is used up. It suffices for a small change.
@@ -38,7 +39,7 @@ pub(crate) struct Preview {
 /// A key and its new value; none for a removal.
 pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A dry run of hooks, with one listing for those that have the same keys.
+/// A dry run of hooks. Hooks that watch the same keys share one listing.
 #[derive(Default)]
 pub(crate) struct Previewer<'a> {
     trees: BTreeMap<Vec<Subject>, Arc<Tree>>,
@@ -67,7 +68,8 @@ impl<'a> Previewer<'a> {
         plan.subjects().iter().any(has_change)
     }
 
-    /// Renders the templates of a hook, and prints warnings about them and its keys. The outer error is that of reading the keys.
+    /// Renders a hook's templates, and prints any warnings. The outer error is a failure to read the keys,
+    /// and the inner error is a failure to render.
     pub(crate) async fn preview(
         &mut self,
         plan: &StatePlan,

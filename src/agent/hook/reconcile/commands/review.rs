@@ -1,4 +1,4 @@
-//! Checks a change of keys against the hooks that hosts report, on a machine that has none of their files.
+//! Checks a key change against the hooks that hosts report to the cluster. It needs no access to the hook files.
 //!
 //! Type mistakes depend on values, so the stored templates are rendered. A rendering is *exact* if it has all the keys and
 //! variables that the host has. Only an exact rendering can refuse a change.
@@ -26,13 +26,13 @@ use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate,
 use crate::fleet::report::is_valid_name;
 use crate::util::user_file::excerpt;
 
-/// The time after which no further rendering begins.
+/// The time budget of a review. No new rendering starts after it is used up.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
 
 /// The placeholder for a value that the caller may not read. It is a valid number, flag and JSON document.
 const STAND_IN: &[u8] = b"1";
 
-/// The severity of a finding.
+/// The effect that a finding has on the reviewed change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
     /// The change is refused.
@@ -48,7 +48,7 @@ pub(crate) struct Review<'a> {
     changes: &'a [KeyChange<'a>],
     hides_values: bool,
     deadline: Instant,
-    /// The listings so far; none for keys that cannot be read.
+    /// The cached listing of each subject; `None` if the subject could not be read.
     listings: BTreeMap<Subject, Option<Tree>>,
     /// Each finding, with the first hook and host that it concerns.
     pub(crate) findings: BTreeMap<(Severity, String), String>,
@@ -87,7 +87,8 @@ impl<'a> Review<'a> {
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Checks a hook's variables and stored templates. `is_guessed` means that its inputs, except the template keys, are inferred.
+    /// Checks a hook's variables and stored templates.
+    /// With `is_guessed`, only the hook's template keys are known for certain, and its other inputs are inferred.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -118,7 +119,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Checks the changed documents of `vars`, also those of future hosts. Returns whether the hook can use them.
+    /// Validates the changed `vars` keys, including keys for hosts that have not joined yet.
+    /// Returns whether the hook can use the new values.
     fn check_changed_vars(&mut self, hook: &RenderingHook, user: &str) -> bool {
         let inputs = &hook.inputs;
         let origin = format!("variables of {user}");
@@ -192,7 +194,7 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Reads the keys of a hook as far as the caller may, and applies the change to them.
+    /// Reads the hook's keys that the caller has permission for, and applies the proposed change to them in memory.
     async fn read_keys(&mut self, inputs: &TemplateInputs) -> HookKeys {
         let mut keys = HookKeys::default();
         for subject in to_subjects(inputs) {
@@ -220,7 +222,7 @@ impl<'a> Review<'a> {
         keys
     }
 
-    /// Renders a template for each host that may get another result, until it fails for one.
+    /// Renders a template for each host whose output may differ. Stops at the first failure.
     fn render(
         &mut self,
         hook: &RenderingHook,
@@ -277,7 +279,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Adds the failure of a rendering. Only a mistake in the template is refused: a missing key, for example, may be set next.
+    /// Records a failed rendering as a finding. Only a mistake in the template blocks the change, because other causes
+    /// may be temporary. For example, the next change may set a missing key.
     fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
         let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);
@@ -323,7 +326,7 @@ impl HookKeys {
             && self.unreadable.iter().any(|subject| subject.has_key(key))
     }
 
-    /// Returns the template itself or a document of its variables, if the caller may not read it.
+    /// Returns the first key that the caller may not read, among the template's key and the `vars` keys.
     fn find_unreadable_input<'i>(
         &self,
         template: &'i StoredTemplate,
@@ -347,7 +350,7 @@ impl HookKeys {
         }
     }
 
-    /// Returns whether a message blames a made-up value, so that it may not hold for the real one.
+    /// Returns whether an error message is about a placeholder value. The real value may not cause that error.
     fn is_about_stand_in(&self, message: &str) -> bool {
         self.stand_ins
             .iter()
@@ -405,7 +408,7 @@ fn to_subjects(inputs: &TemplateInputs) -> Vec<Subject> {
     inputs.keys.iter().map(to_subject).collect()
 }
 
-/// Returns a hook with these inputs and one template; none if no valid hook can have reported them.
+/// Builds a hook from the reported `inputs` and one template. Returns `None` if they do not form a valid hook.
 fn to_hook(inputs: &TemplateInputs, template: &StoredTemplate) -> Option<Hook> {
     let syntax = if template.is_ansible {
         "ansible"

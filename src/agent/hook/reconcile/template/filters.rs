@@ -19,7 +19,8 @@ pub(crate) use super::text::{CHECKED, OPERAND};
 /// The name of the template function that checks that a sliced value is defined.
 pub(crate) const DEFINED: &str = "__defined";
 
-/// The function that records whether a loop broke at its first item, and returns the previous record.
+/// The name of the internal function that keeps a loop's `else` from running after a `break` at the first item.
+/// The function stores a flag, and returns the flag's previous value.
 pub(crate) const BROKE: &str = "__broke";
 
 /// Filters whose input is used as text.
@@ -140,7 +141,7 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
     }
 }
 
-/// Fails for a text that is too long.
+/// Fails if a string value exceeds the size limit.
 fn check_text(value: &Value) -> Result<(), Error> {
     check_size(value.as_str().map_or(0, str::len))
 }
@@ -228,7 +229,7 @@ fn add_conversions(engine: &mut Environment<'static>) {
             let width = usize::from(width.or(options.get("width")?).unwrap_or(80));
             options.assert_all_used()?;
             let margin = width.saturating_sub(text.chars().count());
-            // As in Python, an odd space goes to the left if the width is odd.
+            // If the padding cannot be split evenly, put the extra space on the left only for an odd width, as Python does.
             let left = margin / 2 + (margin & width & 1);
             Ok::<_, Error>(format!(
                 "{}{text}{}",

@@ -15,7 +15,7 @@ const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is ol
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostVariable(Arc<Mutex<HostFacts>>);
 
-/// The name and the address of a host, as far as they are known.
+/// A host's name and address, either of which may be unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostFacts {
     pub(crate) name: Option<String>,

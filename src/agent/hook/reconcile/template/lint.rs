@@ -8,7 +8,8 @@ use crate::util::user_file::excerpt;
 /// Filters that return a string when they are given a string.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
 
-/// Returns a note for each bare `get` in a condition. The template must be valid, which bounds its nesting.
+/// Returns a note for each condition that tests an unconverted `get` result. The template must already have passed
+/// validation, whose nesting limit bounds the recursion here.
 pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut variables = BTreeSet::new();
@@ -87,7 +88,7 @@ fn skip_parentheses<'t>(tokens: &'t [&'t str]) -> &'t [&'t str] {
     }
 }
 
-/// Splits before the first of `ends` outside of brackets, or before a bracket that closes an earlier one.
+/// Splits `tokens` before the first token from `ends` that is outside brackets, or before an unmatched closing bracket.
 fn split_before<'t>(tokens: &'t [&'t str], ends: &[&str]) -> (&'t [&'t str], &'t [&'t str]) {
     let mut depth = 0;
     let end = tokens.iter().position(|token| {

@@ -13,7 +13,7 @@ pub(crate) enum NotQuotable {
     Dollar,
 }
 
-/// Returns whether a text is `HOST:PORT`, with a name, an IPv4 address, or an IPv6 address in brackets.
+/// Returns whether a string is `HOST:PORT`, with a name, an IPv4 address, or an IPv6 address in brackets.
 pub(crate) fn is_address(text: &str) -> bool {
     let Some((host, port)) = text.rsplit_once(':') else {
         return false;
@@ -23,7 +23,7 @@ pub(crate) fn is_address(text: &str) -> bool {
     is_port && is_host(host)
 }
 
-/// Returns whether a text is a host name, an IPv4 address, or an IPv6 address in brackets.
+/// Returns whether a string is a host name, an IPv4 address, or an IPv6 address in brackets.
 pub(crate) fn is_host(text: &str) -> bool {
     let inside = text
         .strip_prefix('[')
@@ -34,13 +34,13 @@ pub(crate) fn is_host(text: &str) -> bool {
     }
 }
 
-/// Returns whether a text has only letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.
+/// Returns whether a string has only letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.starts_with(|first: char| first.is_ascii_alphanumeric()) && text.bytes().all(is_allowed)
 }
 
-/// Quotes a text as one word of an nginx configuration.
+/// Quotes a string as one word of an nginx configuration.
 ///
 /// # Errors
 ///
@@ -63,7 +63,7 @@ pub(crate) fn quote_nginx(text: &str) -> Result<String, NotQuotable> {
     Ok(quoted)
 }
 
-/// Quotes a text as one word of an HAProxy configuration.
+/// Quotes a string as one word of an HAProxy configuration.
 ///
 /// # Errors
 ///
@@ -75,12 +75,12 @@ pub(crate) fn quote_haproxy(text: &str) -> Result<String, NotQuotable> {
     }
 }
 
-/// Quotes a text for an argument that HAProxy reads as a log format, where `%` begins an expression.
+/// Quotes a string for an argument that HAProxy reads as a log format, where `%` begins an expression.
 pub(crate) fn quote_haproxy_format(text: &str) -> Result<String, NotQuotable> {
     quote_haproxy(&text.replace('%', "%%"))
 }
 
-/// Escapes a text for HTML and XML, as Jinja does.
+/// Escapes a string for HTML and XML, as Jinja does.
 pub(crate) fn escape_html(text: &str) -> String {
     let entities = [
         ('&', "&amp;"),

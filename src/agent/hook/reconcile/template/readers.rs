@@ -13,7 +13,7 @@ use super::trace;
 use crate::agent::hook::reconcile::keys::pattern::Pattern;
 use crate::agent::hook::reconcile::keys::tree::{Tree, TreeNode};
 
-/// The number of keys that are scanned for one unit of fuel.
+/// The number of scanned keys that cost one unit of fuel, which is MiniJinja's instruction budget.
 const KEYS_PER_FUEL: u64 = 4;
 
 /// Adds the functions that read `tree`.
@@ -59,7 +59,7 @@ pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     });
 }
 
-/// Returns the files that match, by key. Only keys with the fixed prefix and the depth of the pattern are scanned.
+/// Returns the matching nodes that have values, sorted by key. Scans only keys with the pattern's literal prefix and depth.
 pub(crate) fn glob<'t>(
     state: &State,
     tree: &'t Tree,
@@ -71,7 +71,7 @@ pub(crate) fn glob<'t>(
     Ok(nodes)
 }
 
-/// Counts scanned keys against the work that a template may cause.
+/// Charges a scan of `keys` keys to the template's instruction budget.
 pub(crate) fn charge_scan(state: &State, keys: usize) -> Result<(), Error> {
     state.consume_fuel(keys as u64 / KEYS_PER_FUEL)
 }
@@ -105,7 +105,7 @@ fn to_value(node: &Arc<TreeNode>) -> Value {
     Value::from_dyn_object(Arc::clone(node))
 }
 
-/// Returns the watched key that a template names, by its text or by a node.
+/// Converts a template argument, either a string or a node, to a normalized key. Fails if the hook does not watch the key.
 fn to_key(tree: &Tree, value: &Value) -> Result<String, Error> {
     let of_node = value
         .downcast_object_ref::<TreeNode>()

@@ -1,14 +1,14 @@
 //! Rewrites a template's source to add checks that MiniJinja has no setting for. This module does no I/O.
 //!
-//! It refuses chains that would overflow the stack of the engine's compiler, and routes filters, slices and the
-//! operands of `~` through the checks of `filters`. Lines keep their numbers.
+//! It rejects expression and `elif` chains that would overflow the compiler's stack. It also routes filters, slices and the
+//! operands of `~` through the checks in `filters`. Line numbers are preserved.
 
 use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
 /// Maximum number of tokens in an expression, where each list item counts separately. It also limits open `elif`s.
 const CHAIN_MAX: usize = 2000;
 
-/// Maximum depth of brackets and blocks, which is that of the engine.
+/// Maximum nesting depth of brackets and blocks. It matches MiniJinja's own limit.
 const DEPTH_MAX: usize = 150;
 
 /// Words that bind less tightly than `~`.
@@ -21,7 +21,7 @@ const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "re
 )]
 pub(crate) struct TooComplex(usize);
 
-/// Texts to insert, by offset.
+/// The snippets to insert into the template source, each with its byte offset.
 type Insertions = Vec<(usize, &'static str)>;
 
 /// Returns the template with calls to the runtime checks inserted. Syntax errors are left to the engine.
@@ -38,7 +38,7 @@ pub(crate) fn instrument(text: &str) -> Result<String, TooComplex> {
     Ok(result + &text[copied..])
 }
 
-/// Returns the offset and the tokens of each expression and statement. It stops at an exceeded limit.
+/// Returns the offset and the tokens of each expression and statement. Stops early if the template is too complex.
 pub(crate) fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
     let mut tags = Vec::new();
     let _ = scan(text, |start, end| {
@@ -54,7 +54,7 @@ pub(crate) fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
     tags
 }
 
-/// Returns the checks to insert, and calls `visit` with the bounds of the inside of each tag.
+/// Returns the checks to insert, and calls `visit` with the start and end offsets of each tag's content.
 fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, TooComplex> {
     let mut insertions = Insertions::new();
     let mut blocks = Blocks::default();
@@ -108,7 +108,7 @@ enum Block {
 }
 
 impl Blocks {
-    /// Handles the keyword of a statement, at an offset.
+    /// Updates the open blocks for a statement whose `keyword` is at byte offset `at`.
     fn visit(&mut self, keyword: &str, at: usize, insertions: &mut Insertions) {
         match (keyword, self.open.last_mut()) {
             ("if", _) => self.open.push(Block::If(self.elifs)),
@@ -190,7 +190,7 @@ fn token(text: &str) -> &str {
     &text[..end.unwrap_or(text.len())]
 }
 
-/// The inside of a tag, or of a pair of brackets.
+/// The scanner's state for one nesting level: a tag, or a pair of brackets within it.
 #[derive(Default)]
 struct Level {
     /// The number of tokens in the current comma-separated item.
@@ -205,7 +205,7 @@ struct Level {
     subject: Option<(usize, usize)>,
 }
 
-/// Instruments the tag whose inside begins at `at`. Returns its end; `None` if it exceeds a limit.
+/// Instruments the tag whose content starts at offset `at`. Returns its end offset, or `None` if the tag is too complex.
 fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Option<usize> {
     let mut level = Level::default();
     let mut outer = Vec::<Level>::new();

@@ -10,10 +10,10 @@ use crate::agent::hook::reconcile::keys::tree::TreeNode;
 /// Maximum nesting depth of a value that is converted to text. It exceeds the JSON parser's limit.
 const DEPTH_MAX: usize = 150;
 
-/// Maximum size of a rendered file, and of a text in a template, in bytes.
+/// Maximum size in bytes of a rendered file, and of any string that a template builds.
 pub(crate) const TEXT_BYTES_MAX: usize = 32 << 20;
 
-/// The prefix of the name of a checked filter.
+/// The name prefix of the wrappers that validate a filter's input before calling the filter.
 pub(crate) const CHECKED: &str = "__checked_";
 
 /// The name of the internal filter that checks each operand of the `~` operator.
@@ -42,7 +42,7 @@ pub(crate) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Er
     Ok(named.into_iter().collect())
 }
 
-/// Fails if a text of this size is too long.
+/// Fails if `bytes` exceeds `TEXT_BYTES_MAX`.
 pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
     if bytes > TEXT_BYTES_MAX {
         return Err(invalid(format!(
@@ -53,7 +53,7 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fails if a value at this depth is nested too deeply.
+/// Fails if the nesting `depth` exceeds `DEPTH_MAX`.
 pub(crate) fn check_depth(depth: usize) -> Result<(), Error> {
     if depth > DEPTH_MAX {
         return Err(invalid("a value is nested too deeply"));
@@ -73,7 +73,7 @@ pub(crate) fn is_printable(value: &Value) -> bool {
     value.is_safe() || value.as_str().and_then(find_control).is_none()
 }
 
-/// Fails for a missing value. The result of `x if false` is empty, not missing.
+/// Fails if a value is undefined. Accepts the result of `x if false`, which counts as an empty string.
 pub(crate) fn check_defined(state: &mut State, value: &Value) -> Result<(), Error> {
     if value.is_undefined() {
         state.format(value.clone())?;
@@ -81,7 +81,7 @@ pub(crate) fn check_defined(state: &mut State, value: &Value) -> Result<(), Erro
     Ok(())
 }
 
-/// Fails for a missing value at any depth of lists and mappings.
+/// Fails if a value is undefined, or contains an undefined value at any depth.
 pub(crate) fn check_complete(state: &mut State, value: &Value, depth: usize) -> Result<(), Error> {
     let kind = value.kind();
     if !matches!(kind, ValueKind::Seq | ValueKind::Iterable | ValueKind::Map)
@@ -103,7 +103,7 @@ pub(crate) fn check_complete(state: &mut State, value: &Value, depth: usize) -> 
     Ok(())
 }
 
-/// Prepares a value for use as text: a boolean is in lower case, as in JSON; null and missing values are errors.
+/// Prepares a value for use as a string. Booleans become lower case, as in JSON. Null and undefined values are errors.
 pub(crate) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> {
     check_complete(state, value, 0)?;
     check_size(value.as_str().map_or(0, str::len))?;

@@ -1,8 +1,8 @@
 //! Finds the keys that caused a template error. Errors name keys but never values, which may be passwords.
 //!
-//! The engine's values carry no origin, and it reads a node's fields without a context. So the thread of a rendering
-//! records what is read, and an error is matched against that. A text is recognized by the address of its bytes, which stays
-//! the same in variables, lists and arguments.
+//! MiniJinja's values do not record which key they came from, and MiniJinja passes no context when it reads a node's fields.
+//! So reads are recorded in thread-local state, and an error is matched against those reads. A string is identified by its
+//! memory address, which stays the same as it passes through variables, lists and arguments.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -20,10 +20,10 @@ use crate::util::user_file::excerpt;
 /// The number of keys that an error names if the origin of its value is unknown.
 const KEYS_MAX: usize = 3;
 
-/// The minimum number of bytes of derived texts that are recorded between two sweeps for unused texts.
+/// The minimum growth of `Trace::derived`, in bytes, between two sweeps that drop its unused strings.
 const SWEEP_BYTES_MIN: usize = 64 << 10;
 
-/// The estimated memory overhead of recording one derived text.
+/// The estimated memory overhead of one entry in `Trace::derived`.
 const RECORD_BYTES: usize = 64;
 
 thread_local! {
@@ -33,22 +33,22 @@ thread_local! {
 #[derive(Default)]
 struct Trace {
     template: String,
-    /// The values that were read, by their address.
+    /// The key values that the template has read, by memory address.
     reads: ByAddress<Read>,
-    /// The texts that were made from values, by their address. Holding a text keeps its address from being reused.
+    /// The strings computed from key values, by memory address. Holding each string keeps its address from being reused.
     derived: ByAddress<(Arc<str>, Origin)>,
     /// The bytes that may be added to `derived` before its unused texts are dropped.
     bytes_until_sweep: usize,
-    /// The address of the latest read.
+    /// The memory address of the most recently read value.
     latest: usize,
     clock: u64,
-    /// The input of the step that failed.
+    /// The input of the template operation that failed.
     culprit: Option<Value>,
 }
 
 type ByAddress<T> = HashMap<usize, T, BuildHasherDefault<AddressHasher>>;
 
-/// A multiplicative hash, which is cheaper than the default one. No user chooses the addresses.
+/// A fast multiplicative hasher for memory addresses. It needs no HashDoS resistance, because users cannot choose addresses.
 #[derive(Default)]
 struct AddressHasher(u64);
 
@@ -75,10 +75,10 @@ struct Read {
     time: u64,
 }
 
-/// The source of a text.
+/// The provenance of a string in a template, which type checks and error messages use.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
-    /// The key whose value the text is, or was made from.
+    /// The key from whose value the string was read or computed.
     pub(crate) key: Option<Arc<str>>,
     /// Whether the template has explicitly marked the value as text with `| string`.
     pub(crate) is_declared_text: bool,
@@ -108,7 +108,7 @@ impl Trace {
     }
 }
 
-/// Begins the rendering of a template on this thread.
+/// Resets this thread's trace before a template is rendered.
 pub(crate) fn begin(template: &str) {
     TRACE.set(Trace {
         template: template.to_owned(),
@@ -143,7 +143,7 @@ pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
     Some(Arc::clone(value))
 }
 
-/// Returns the key of a node for messages. The usual key needs no allocation.
+/// Returns a node's key, shortened for error messages. A short absolute key is returned without allocating.
 fn shorten_key(node: &TreeNode) -> Arc<str> {
     const SHORT_BYTES_MAX: usize = 80;
 
@@ -173,7 +173,7 @@ pub(crate) fn is_key_value(value: &Value) -> bool {
     value.as_str().is_some_and(is_read)
 }
 
-/// Returns what is known about the source of a text.
+/// Returns which key a string came from, if known, and whether it was marked with `| string`.
 pub(crate) fn find_origin(value: &Value) -> Origin {
     let Some(text) = value.as_str() else {
         return Origin::default();
@@ -213,7 +213,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     }
 }
 
-/// Returns a copy of the result of `| string`, so that other uses of its input are still checked.
+/// Marks the result of `| string` as intentional text.
+/// It marks a copy, so that other uses of the input are still type-checked.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     let copy = match text.as_str() {
         Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
@@ -224,7 +225,7 @@ pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     with_origin(copy, &origin)
 }
 
-/// Returns the key of a text for a message, or else the key that was read last.
+/// Names the key that a string came from, for an error message. If that key is unknown, names the most recently read key.
 pub(crate) fn describe_origin(value: &Value) -> Option<String> {
     value.as_str()?;
     if let Some(key) = find_origin(value).key {
@@ -243,7 +244,7 @@ pub(crate) fn blame(input: Option<&Value>) {
     TRACE.with_borrow_mut(|trace| trace.culprit = trace.culprit.take().or_else(|| input.cloned()));
 }
 
-/// Returns the keys that an error is about, and says how certain that is.
+/// Names the key that caused the current error, or the likely candidates if the exact key is unknown.
 pub(crate) fn describe() -> Option<String> {
     let trace = TRACE.take();
     let text = trace.culprit.as_ref().and_then(Value::as_str);
@@ -266,8 +267,8 @@ pub(crate) fn describe() -> Option<String> {
     (!keys.is_empty()).then(|| format!("last read: {}", keys.join(", ")))
 }
 
-/// Returns the first read value that contains `text`, literally or as JSON. Failing that, returns the first value that has
-/// a control character and occurs in `text`.
+/// Guesses which key `text` came from. Prefers the first value that contains `text`, literally or as JSON.
+/// Falls back to the first value that has a control character and occurs in `text`.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
     /// The maximum number of values to search for, which bounds the work on a long text.
     const PARTS_MAX: usize = 100;

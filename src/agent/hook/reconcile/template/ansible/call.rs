@@ -52,7 +52,7 @@ impl<'a> Call<'a, '_, '_> {
         };
 
         for (name, value) in python::list_pairs(named)? {
-            // Do not quote the unknown name, because `**` can make it from a secret value.
+            // Leave the unknown argument's name out of the error, because with `**kwargs` it may come from a secret value.
             let Some(argument) = bound
                 .iter_mut()
                 .find(|argument| name.as_str() == Some(argument.name))
@@ -74,14 +74,14 @@ impl<'a> Call<'a, '_, '_> {
         }
     }
 
-    /// Returns the input, which must be a text.
+    /// Returns the input, or an error if it is not a string.
     pub(super) fn text(&self) -> Result<&'a str, Error> {
         self.input
             .as_str()
             .ok_or_else(|| python::wrong_type(&format!("a text for `{}`", self.name), self.input))
     }
 
-    /// Converts any input to text.
+    /// Converts the input to a string, as Python's `str()` does.
     pub(super) fn to_text(&self) -> Result<String, Error> {
         python::to_text(self.input)
     }
@@ -116,7 +116,7 @@ pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }
 
-/// A parameter, with its value if the call has one.
+/// A named parameter, with the value that the caller passed for it, if any.
 pub(super) struct Argument {
     name: &'static str,
     pub(super) value: Option<Value>,
@@ -162,7 +162,7 @@ impl Argument {
             .ok_or_else(|| python::wrong_type(&format!("an integer for `{}`", self.name), value))
     }
 
-    /// Returns a width or a count, for which a negative number means 0.
+    /// Returns the argument as a width or count, or `default` if it is absent. Negative numbers are clamped to 0.
     pub(super) fn size_or(&self, default: i64) -> Result<usize, Error> {
         Ok(usize::try_from(self.integer_or(default)?).unwrap_or(0))
     }

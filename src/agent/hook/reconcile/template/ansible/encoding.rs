@@ -1,4 +1,4 @@
-//! Filters that hash, encode and parse texts.
+//! Filters that hash, encode and parse strings.
 
 use data_encoding::{BASE64, HEXLOWER};
 use md5::{Digest as _, Md5};

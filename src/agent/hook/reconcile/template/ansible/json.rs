@@ -189,7 +189,7 @@ impl Writer {
     }
 }
 
-/// An item of a list, or of a mapping with its key.
+/// A collection entry as `(key, value)`. List items have no key.
 type Item = (Option<Value>, Value);
 
 /// Returns the brackets and the items of a collection. A mapping is sorted if `is_sorted`, or if it has no insertion order.

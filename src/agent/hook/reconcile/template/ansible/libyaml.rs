@@ -1,4 +1,4 @@
-//! `to_yaml` of Ansible's syntax, with the quotes and the folded lines of libyaml.
+//! `to_yaml` for `syntax: ansible`. It reproduces libyaml's quoting and line folding.
 //!
 //! `serde_yaml` exposes none of the emitter's settings, and its own binding of libyaml needs `unsafe`.
 
@@ -21,7 +21,7 @@ pub(super) const EXACT: Table = &[
     ("to_yaml", |call| dump(call, 2, Value::from(()))),
 ];
 
-/// The longest key that libyaml writes before a colon.
+/// The maximum length of a mapping key that libyaml writes in the simple `key: value` form.
 const KEY_BYTES_MAX: usize = 128;
 
 /// The words that need quotes, because PyYAML would not read them as strings.
@@ -283,7 +283,7 @@ impl Emitter {
                 }
                 (Quotes::Double, _) => self.write(&escape(letter)),
                 (Quotes::Single, '\'') => self.write("''"),
-                // Add one line break to each run, because a YAML parser drops the first.
+                // Write one extra newline per run of newlines, because YAML's line folding consumes the first.
                 (Quotes::Single, '\n') => {
                     self.write("\n");
                     if !after.starts_with('\n') {

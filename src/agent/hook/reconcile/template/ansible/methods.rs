@@ -1,4 +1,4 @@
-//! Python's methods of texts, lists and mappings, where `minijinja_contrib` lacks them or differs.
+//! Python's string, list and dict methods that `minijinja_contrib` lacks or implements differently.
 
 use minijinja::Error;
 use minijinja::value::Value;

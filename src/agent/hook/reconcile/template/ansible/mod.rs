@@ -144,8 +144,8 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // Propagate undefined, so that `port | int | default(80)` works. Only strict mode keeps `if` from
-            // reading it as false.
+            // Propagate an undefined operand, so that `port | int | default(80)` works. Do so only in strict mode,
+            // because otherwise `if` would silently treat the undefined result as false.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

@@ -47,7 +47,7 @@ impl Object for List {
     }
 }
 
-/// An iterator that sees changes of its list, as in Python.
+/// A list iterator that sees changes made to the list during the iteration, as in Python.
 struct Cursor {
     list: Arc<List>,
     index: usize,
@@ -183,7 +183,7 @@ pub(super) fn change(call: &mut Call) -> Result<Value, Error> {
     }
 }
 
-/// Fails if `value` contains `container`, which could then neither be printed nor freed.
+/// Fails if adding `value` to `container` would create a reference cycle, which could be neither printed nor freed.
 fn check_no_cycle(container: &Value, value: &Value, depth: usize) -> Result<(), Error> {
     if !is_collection(value) {
         return Ok(());

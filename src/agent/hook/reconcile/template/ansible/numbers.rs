@@ -25,7 +25,7 @@ pub(super) const EXACT: Table = &[
     ("round", round),
 ];
 
-/// The units of sizes, each 1024 times the one before.
+/// The unit letters for byte sizes. Each unit is 1024 times the previous unit.
 const UNITS: &str = "BKMGTPEZY";
 
 fn convert_to_bool(call: &mut Call) -> Result<Value, Error> {

@@ -43,7 +43,7 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts calls to.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make this filter a no-op, because in `a * b ~ c` it receives only `b`, which must stay a number.
+    // Disable the default syntax's check of `~` operands. In `a * b ~ c` it would convert `b`, which must stay a number.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -208,7 +208,8 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Checks the operands of `+`, and returns them reversed. Fails if Jinja would HTML-escape one because the other is markup.
+/// Checks the operands of `+`, and returns them reversed for `UnpackList`. Jinja HTML-escapes a plain string that is added
+/// to markup. That is not supported, so this fails if the escaping would change the string.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {

@@ -1,7 +1,7 @@
 //! Ansible's way of printing values.
 //!
-//! Ansible collects the values that a template, a macro or a `set` block prints, skipping nulls. The result is null if there
-//! are none, the value with its original type if there is one, and their concatenated text if there are several.
+//! Ansible collects the non-null values that a template, a macro or a `set` block prints. If nothing is printed, the result
+//! is null. A single value keeps its original type. Several values are concatenated into a string.
 
 use minijinja::value::{Value, ValueKind};
 use minijinja::{Error, State};
@@ -15,7 +15,7 @@ use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 enum Printed {
     #[default]
     Nothing,
-    /// A single value that is not a text.
+    /// A single non-string value.
     Typed(Value),
     Text,
 }

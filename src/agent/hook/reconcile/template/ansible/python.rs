@@ -10,7 +10,7 @@ use minijinja::{Error, ErrorKind};
 use crate::agent::hook::reconcile::keys::tree::TreeNode;
 use crate::agent::hook::reconcile::template::text::{check_depth, check_size, invalid};
 
-/// The value of `omit`, which is left out when it is printed.
+/// Ansible's `omit` placeholder, which is dropped from the output.
 #[derive(Debug)]
 pub(super) struct Omit;
 
@@ -20,7 +20,7 @@ impl Object for Omit {
     }
 }
 
-/// A date of YAML, such as `2020-10-24`. Unlike a text of that form, it gets no quotes from `to_yaml`.
+/// A YAML date, such as `2020-10-24`. `to_yaml` writes it unquoted, whereas it quotes a string that looks like a date.
 #[derive(Debug)]
 pub(crate) struct Date(pub(crate) String);
 
@@ -120,7 +120,7 @@ pub(super) fn to_tuple(items: impl Into<Vec<Value>>) -> Value {
     Tuple::new(items.into()).into()
 }
 
-/// Iterates over a list, the keys of a mapping or the characters of a text. Items may be undefined.
+/// Iterates over a list's items, a mapping's keys or a string's characters. Items may be undefined.
 pub(super) fn iterate(value: &Value) -> Result<impl Iterator<Item = Value> + use<>, Error> {
     if !is_collection(value) && value.as_str().is_none() {
         return Err(wrong_type("a list", value));

@@ -49,7 +49,7 @@ enum Piece {
     Group(usize),
 }
 
-/// Replaces the matches of a pattern.
+/// Implements the `regex_replace` filter for both template syntaxes.
 pub(super) fn replace(
     state: &mut State,
     input: &Value,
@@ -289,7 +289,8 @@ fn escape(call: &mut Call) -> Result<Value, Error> {
     Ok(out.into())
 }
 
-/// Converts a pattern or replacement to a string. Rejects the control character that `'\1'` gives when copied from a playbook.
+/// Converts a pattern or replacement to a string. Rejects the control characters that indicate a missing backslash:
+/// `'\1'` is a group reference in a playbook, but an octal escape in a template.
 fn to_argument(state: &mut State, value: &Value) -> Result<String, Error> {
     let text = as_text(state, value)?.to_string();
     if text.contains(|letter| ('\x01'..='\x08').contains(&letter)) {

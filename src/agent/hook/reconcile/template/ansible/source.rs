@@ -1,4 +1,5 @@
-//! Converts a template of Ansible into one with MiniJinja's default delimiters and no whitespace control. Lines keep their numbers.
+//! Converts an Ansible template to MiniJinja's default delimiters, and resolves whitespace control.
+//! Line numbers are preserved.
 
 use std::collections::BTreeMap;
 

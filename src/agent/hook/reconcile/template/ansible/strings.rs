@@ -103,7 +103,7 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Allow only the filter's own line breaks, because those of a value could end the comment.
+    // Allow only the line breaks that this filter adds. A line break in an operand could end the comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -13,7 +13,8 @@ const SPECIAL_VARIABLES: &[&str] = &[
     "template_mtime", "template_path", "template_run_date", "template_uid", "vars",
 ];
 
-/// Name prefixes, after `ansible_`, of user settings as opposed to facts. They are usually undefined or empty in Ansible too.
+/// The prefixes that mark an `ansible_*` variable as a user setting instead of a fact. Such a variable may be missing
+/// from `vars`, because it is usually undefined or empty in Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 
@@ -36,7 +37,7 @@ pub(super) fn require_fact(value: Value, name: &str) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Returns the reason why a function, a filter or a test of Ansible does not exist, and a remedy.
+/// Explains why an Ansible function, filter or test is unsupported, and what to use instead.
 pub(crate) fn explain_unsupported(name: &str) -> Option<&'static str> {
     Some(match name.trim_start_matches("ansible.builtin.") {
         "lookup" | "query" | "q" => {

@@ -9,7 +9,7 @@ use super::call::Call;
 use super::python;
 use crate::agent::hook::reconcile::template::text::invalid;
 
-/// Compares the input with a version.
+/// Implements the `version` test, as in `value is version('1.2', '>=')`.
 pub(super) fn compare(call: &mut Call) -> Result<Value, Error> {
     let [other, operator, is_strict, scheme] =
         call.bind(["version", "operator", "strict", "version_type"])?;

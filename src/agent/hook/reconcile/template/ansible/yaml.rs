@@ -1,4 +1,4 @@
-//! `to_yaml` of the default syntax, with the layout of PyYAML, except that a text stays on one line.
+//! `to_yaml` for the default syntax. It follows PyYAML's layout, but never folds a string across lines.
 //!
 //! `serde_yaml` has neither flow style nor indentation, and writes for YAML 1.2 only.
 
@@ -10,7 +10,7 @@ use super::python::{is_collection, is_date};
 use crate::agent::hook::reconcile::template::text::{check_size, find_control, invalid, keywords};
 use crate::yaml::scalar::{is_null, parse_bool};
 
-/// The longest key that YAML allows before a colon.
+/// The maximum length of a mapping key that YAML allows in the simple `key: value` form.
 const KEY_BYTES_MAX: usize = 1024;
 
 struct Writer {
@@ -20,7 +20,7 @@ struct Writer {
     flow: Option<bool>,
 }
 
-/// Returns a value as YAML. `indent` and `flow` are the defaults of `indent` and `default_flow_style`.
+/// Serializes `input` as YAML. `indent` and `flow` apply unless the template passes `indent` or `default_flow_style`.
 pub(super) fn write(
     input: &Value,
     arguments: &[Value],

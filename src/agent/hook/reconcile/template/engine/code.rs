@@ -39,7 +39,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns the position of the instruction that pushed operand `index` for `pc`, or `None` if a later operand has branches.
+    /// Returns the position of the instruction that pushes operand `index` of the instruction at `pc`.
+    /// Returns `None` if a later operand contains a branch, because the backward scan cannot follow jumps.
     pub(super) fn find_operand(self, pc: u32, index: usize) -> Option<u32> {
         let mut values_above = self.count_operands(pc)?.checked_sub(index + 1)?;
         let mut producer = pc.checked_sub(1)?;
@@ -223,7 +224,7 @@ pub(super) enum TruthTest {
     Presence,
 }
 
-/// The names in a template, regardless of their scopes.
+/// The variable and function names that a template uses, regardless of their scopes.
 #[derive(Default)]
 pub(super) struct Names<'s> {
     pub(super) read: BTreeSet<&'s str>,
@@ -238,7 +239,8 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Follows assignments back from `name`, and returns the variables reached (including `name`) that are never assigned.
+    /// Returns the free variables whose values can reach `name` through assignments. A variable is free if the template
+    /// never assigns it, so the result may include `name` itself.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

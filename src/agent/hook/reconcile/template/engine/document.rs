@@ -19,7 +19,8 @@ pub(super) struct DocumentBuilder {
 }
 
 impl DocumentBuilder {
-    /// Parses valid JSON in one pass, since a template may do so for thousands of keys.
+    /// Parses JSON directly into template values, or returns `None` if it is invalid. It uses a single pass,
+    /// because a template may parse thousands of keys.
     pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
         let mut parser = serde_json::Deserializer::from_str(text);
         let document = parser.deserialize_any(self).ok()?;

@@ -1,4 +1,4 @@
-//! The settings, functions and global variables that MiniJinja gets.
+//! Configures the MiniJinja environment: its settings, functions and global variables.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{Input, Options, Variables, error, probe};
 use crate::agent::hook::confd;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The functions that return text from outside of the template and its `vars`.
+/// The template functions that read keys or environment variables.
 const READERS: [&str; 7] = ["confd_resource", "env", "get", "glob", "ls", "node", "tree"];
 
 /// The functions added to Jinja besides [`READERS`].

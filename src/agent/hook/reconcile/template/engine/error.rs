@@ -10,7 +10,7 @@ use super::findings::Explained;
 use crate::util::user_file::excerpt;
 use crate::yaml::report::escape_controls;
 
-/// The name and line of a template that was not rendered, and the reason.
+/// A failure to render a template, with its location and cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{description}")]
 pub(crate) struct RenderError {
@@ -76,7 +76,7 @@ impl RenderError {
             };
         };
 
-        // Show only the template's own text, because a computed message may contain a secret value.
+        // Show the `fail` message only if it is a literal in the template, because a computed one may contain a secret.
         let is_literal = ['\'', '"']
             .iter()
             .any(|quote| source.contains(&format!("{quote}{message}{quote}")));

@@ -18,7 +18,7 @@ thread_local! {
     static FINDINGS: RefCell<Findings> = RefCell::default();
 }
 
-/// A use of a value that does not do what the template's author meant.
+/// A likely type error in a template, such as using a string as a number.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Mistake {
     #[error(
@@ -97,7 +97,7 @@ pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
     /// The first mapping that the template iterated over in an order other than its written order.
     pub(super) reordered: Option<MappingSource>,
-    /// One hash of the keys of each reordered mapping that the template iterated over.
+    /// For each reordered mapping that the template iterated over, a hash of the mapping's keys.
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
@@ -123,7 +123,7 @@ pub(super) fn take() -> Findings {
     FINDINGS.take()
 }
 
-/// Reads or changes the findings of this thread.
+/// Calls `change` with mutable access to the current rendering's thread-local findings.
 pub(super) fn update<T>(change: impl FnOnce(&mut Findings) -> T) -> T {
     FINDINGS.with_borrow_mut(change)
 }

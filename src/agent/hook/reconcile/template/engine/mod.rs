@@ -1,8 +1,9 @@
 //! The template engine: it renders a template with keys and variables into text and warnings. This module does no I/O.
 //!
 //! MiniJinja compiles a template to bytecode, into which `rewrite` inserts a `probe` at each operator, condition and filter.
-//! The probes apply the `rules` for type mistakes, and collect `findings`. They also keep the `order` of mappings, and the
-//! rule for `line_breaks`. `code` and `unknown` examine the bytecode without running it. `vars` has the typed variables.
+//! The probes apply the `rules` for type mistakes, and collect `findings`. They also control the `order` of
+//! mappings, and track which `line_breaks` are safe. `code` and `unknown` analyze the bytecode without running it.
+//! `vars` has the typed variables.
 //!
 //! A value is data, and is never parsed as a template. The caller limits time and memory, and supplies a large stack.
 
@@ -40,14 +41,15 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The thresholds (keys read, or output size) from which a rendering is too costly to run twice for the mapping order check.
+/// Checking whether mapping order affects the output needs a second rendering. The result of that check is cached
+/// for a rendering that reads this many keys or produces this many bytes.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
 /// The environment variables that templates may read.
 pub(crate) type Variables = Arc<BTreeMap<String, String>>;
 
-/// The settings of a template.
+/// A template's syntax and strictness.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Options {
     pub(crate) is_ansible: bool,
@@ -74,15 +76,15 @@ pub(crate) struct Input<'a> {
     pub(crate) host: &'a HostFacts,
     /// Cached results from the hook's previous rendering, which tell whether sorting mappings changes the output.
     pub(crate) order_verdicts: &'a OrderVerdicts,
-    /// A limit on MiniJinja's steps, for a caller that cannot limit time.
+    /// The maximum number of MiniJinja instructions to execute, for a caller that cannot enforce a time limit.
     pub(crate) fuel: Option<u64>,
 }
 
-/// A rendered template.
+/// The text and the warnings from rendering one template.
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) text: String,
-    /// Lines of the form `NAME:LINE: MESSAGE`, which never contain a value.
+    /// Warnings of the form `NAME:LINE: MESSAGE`. They never contain a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
     pub(crate) order_verdicts: OrderVerdicts,
 }
@@ -157,7 +159,7 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Only warn about an unknown name in a branch, because older templates and Ansible roles work if they never take it.
+    // Only warn about an unknown name inside a branch. Existing templates and Ansible roles work if that branch never runs.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {

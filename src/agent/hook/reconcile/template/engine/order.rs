@@ -15,7 +15,7 @@ pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
-    /// The source of the mapping, if it was written in another order.
+    /// Where the mapping was defined. Set only if sorting changed its order.
     reordered: Option<MappingSource>,
 }
 
@@ -101,7 +101,7 @@ pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u6
     hasher.finish()
 }
 
-/// Returns the warning for a mapping whose order has changed the file.
+/// Returns the warning that sorting a mapping has changed the rendered file.
 pub(super) fn describe(source: &MappingSource) -> String {
     const MESSAGE: &str = "a mapping is sorted by name, which changes its order in the file; \
         set `strict: true` to keep the written order, or sort it with `| dictsort`";

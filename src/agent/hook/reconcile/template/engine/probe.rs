@@ -29,7 +29,7 @@ pub(super) struct Mode {
 }
 
 impl Mode {
-    /// Returns whether the template has Ansible's syntax and only reads variables.
+    /// Returns whether the template uses Ansible's syntax and reads no keys or environment variables.
     pub(super) fn is_plain_ansible(self) -> bool {
         self.options.is_ansible && !self.marks_line_breaks
     }
@@ -71,7 +71,7 @@ pub(super) enum Check {
     LeftOperand(Operator, Value),
 }
 
-/// A kind of operator with two operands.
+/// The category of a binary operator, which selects the type check for its operands.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Operator {
     Addition,

@@ -49,7 +49,7 @@ impl Source {
     }
 }
 
-/// A compiled template.
+/// The bytecode of a template and of its named blocks.
 pub(super) struct Program<'s> {
     source: &'s Source,
     body: Instructions<'s>,
@@ -151,7 +151,8 @@ impl<'s> Program<'s> {
         Ok(text)
     }
 
-    /// Warns about every `if get('KEY')` on a boolean-like value, even in skipped branches, which another host may take.
+    /// Warns about every `if get('KEY')` on a boolean-like value.
+    /// Includes skipped branches, because another host may run them.
     fn warn_of_unreached_conditions(&self, tree: &Tree) {
         for code in self.list_code() {
             for (pc, instruction) in code.iter() {

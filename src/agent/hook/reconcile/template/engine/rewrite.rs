@@ -163,7 +163,7 @@ impl<'s> Patch<'s> {
             I::CallFunction(name @ ("json" | "dict" | "range"), count) => {
                 self.call(Action::Function(name.to_owned()), count);
             }
-            // Keep these fields undefined as in release 0.3.0, so that an upgrade does not change the rendered file.
+            // Keep `loop.previtem` and `loop.nextitem` undefined as in 0.3.0, so that an upgrade changes no file.
             I::GetAttr("previtem" | "nextitem")
                 if self.mode.options.keeps_released_output()
                     && code.variable(pc - 1) == Some("loop") =>
@@ -295,7 +295,8 @@ impl<'s> Patch<'s> {
     fn call(&mut self, action: Action, count: Option<u16>) {
         self.load_probe(action);
 
-        // Add 1 for the probe at run time, because a call with `*arguments` has its argument count on the stack.
+        // The probe is an extra argument. A call with `*arguments` has its argument count on the stack,
+        // so increment that count at run time.
         if count.is_none() {
             self.instructions.extend([
                 Instruction::Swap,
@@ -313,7 +314,7 @@ fn move_slot(slot: u8) -> u8 {
     if slot < SLOTS - 1 { slot + 1 } else { NO_SLOT }
 }
 
-/// Normalizes a dotted name of a filter or a test.
+/// Removes whitespace from a dotted filter or test name, such as `ansible.builtin.join`.
 pub(super) fn remove_spaces(name: &str) -> String {
     name.split_ascii_whitespace().collect()
 }

@@ -1,6 +1,7 @@
 //! The rules that recognize a type mistake from the operands of an operator, a filter or a test.
 //!
-//! They look at the values, because the same expression can be correct: `if get(KEY)` is right for a path, and wrong for `false`.
+//! The rules inspect runtime values, because correctness depends on them. For example, `if get(KEY)` is correct if the key
+//! holds a path, but is a mistake if it holds the truthy string "false".
 
 use minijinja::Error;
 use minijinja::value::{Value, ValueKind};
@@ -30,7 +31,7 @@ const OF_LISTS: &[&str] = &[
     "chain", "difference", "intersect", "product", "subset", "superset", "symmetric_difference", "union", "zip", "zip_longest",
 ];
 
-/// Filters for which the unparsed text of a list or mapping is a mistake, while other strings are not reported.
+/// Filters that accept both strings and collections. A string is reported only if it looks like an unparsed list or mapping.
 #[rustfmt::skip]
 const OF_COLLECTION: &[&str] = &[
     "attr", "combine", "count", "dict2items", "dictsort", "first", "items", "items2dict", "last", "length", "list", "reverse",
@@ -76,7 +77,8 @@ impl Rules {
             return self.report(Mistake::Unparsed, value);
         }
 
-        // Only warn about a true flag, even in a strict hook, because the result is correct until the flag is turned off.
+        // Only warn about a string such as "true", even in a strict hook.
+        // The condition works until the key is set to "false".
         if self.is_text(value, means_true) && is_from_key(value) {
             findings::warn(self.line, Mistake::Condition, value);
         }
@@ -133,7 +135,8 @@ impl Rules {
 
     pub(super) fn check_equality(self, left: &Value, right: &Value) -> Checked {
         for (text, other) in pair_texts(left, right) {
-            // Report a key's value even if it is not numeric: unlike a document's field, it can never be a number.
+            // Report comparing a number with a key's value even if the value is not numeric, because key values are
+            // always strings. A field of a parsed document may have either type.
             if other.is_number() && (self.is_text(text, is_number) || trace::is_key_value(text)) {
                 return self.report(Mistake::NumberComparison, text);
             }
@@ -357,7 +360,8 @@ impl Rules {
     }
 }
 
-/// Fails for a string, with a hint to convert it. Use it only before operations that reject strings even without `strict`.
+/// Rejects a string, with a hint to convert it to a number. This fails even without `strict`,
+/// so use it only before operations that would reject a string anyway.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
         return Err(Mistake::Arithmetic.to_error(value));

@@ -178,7 +178,8 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps a collection in [`Guarded`] if it has unsupported items. Otherwise makes it mutable in Ansible's syntax.
+    /// Wraps a collection in [`Guarded`] if it has unsupported items.
+    /// Otherwise, `syntax: ansible` gets a mutable collection.
     fn guard<'t>(
         &self,
         collection: Value,

@@ -38,7 +38,8 @@ pub(super) fn run() -> ! {
         }
     }));
 
-    // Exit with the parent, which enforces the time limit. It never writes to our stderr socket, so this read blocks until then.
+    // Exit when the parent exits, because nothing else enforces the time limit. The parent never writes to the
+    // stderr socket, so this read blocks until the parent's end is closed.
     let _ = or_exit(to_socket(io::stderr())).read_exact(&mut [0]);
     exit(0)
 }

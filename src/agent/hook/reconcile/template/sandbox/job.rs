@@ -11,7 +11,7 @@ use crate::agent::hook::reconcile::template::engine::{
 };
 use crate::agent::hook::reconcile::template::host::HostFacts;
 
-/// The size of the stack on which a job must run. It is enough for the engine's limits on nesting.
+/// The stack size of a job's thread. It is large enough for the deepest nesting that the engine allows.
 pub(super) const STACK_BYTES: usize = 32 << 20;
 
 /// The templates of a hook, with all their inputs except for the keys.
@@ -36,7 +36,7 @@ pub(crate) enum Task {
     CheckSyntax,
 }
 
-/// One template of a job.
+/// A template's source text, with the settings that the child process needs to render it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JobTemplate {
     /// The template's name in errors and warnings.
@@ -47,7 +47,7 @@ pub(crate) struct JobTemplate {
     pub(crate) environment: BTreeMap<String, String>,
 }
 
-/// The result of a job.
+/// The rendered texts and warnings of all templates in a job.
 #[derive(Debug, Default)]
 pub(crate) struct Rendering {
     /// The rendered text of each template, in the order of the hook file.

@@ -4,7 +4,7 @@
 //! `failure` has the limits. A child lives only while jobs run or wait, so an idle host has none.
 //!
 //! A program that embeds the library cannot be a child unless it calls [`enable_template_sandbox`]. Without that call,
-//! jobs run on a thread, and only their number of steps is limited.
+//! jobs run on a thread, with an instruction limit but no limits on time or memory.
 
 mod child;
 mod failure;
@@ -25,7 +25,7 @@ use worker::Worker;
 pub(crate) use failure::SandboxError;
 pub(crate) use job::{Job, JobTemplate, Rendering, Task};
 
-/// The CPU time after which a job counts as slow.
+/// The CPU time after which a job must move from `QUICK_SLOTS` to `SLOW_SLOTS`.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
 
 /// Maximum number of engine instructions per template when it runs on a thread instead of in a child process.
@@ -44,7 +44,7 @@ struct Pool(Mutex<Vec<Worker>>);
 
 /// Makes this program render templates in child processes, with limits on their memory and time.
 ///
-/// Call it first in `main`. The children are this executable, and in them the call does not return.
+/// Call this first in `main`. Child processes re-execute the same program, and in a child this function never returns.
 pub fn enable_template_sandbox() {
     if std::env::args_os().skip(1).eq([child::ARGUMENT]) {
         child::run();
@@ -52,7 +52,7 @@ pub fn enable_template_sandbox() {
     IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-/// Runs a job at once, and blocks until it ends.
+/// Runs a job without waiting for a concurrency slot, and blocks until the job ends.
 pub(crate) fn run_blocking(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
     Pool::default().run(job, tree, &mut |_| true)
 }
@@ -65,7 +65,7 @@ pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, Sandbox
 
     let job = Arc::new(job);
     match run_in_slot(&job, tree, false).await {
-        // Restart the job once a slow slot is free: it was cancelled because it became slow while all of them were taken.
+        // The job was cancelled because it became slow while `SLOW_SLOTS` was full. Restart it once such a slot is free.
         Err(SandboxError::Cancelled) => run_in_slot(&job, tree, true).await,
         result => result,
     }

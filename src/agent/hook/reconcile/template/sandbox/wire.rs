@@ -1,6 +1,7 @@
 //! The messages between the parent and a child. Each is a frame: a length, followed by that many bytes.
 //!
-//! The parent sends a job with the index of its keys. It then reads replies until it has all texts, or an error.
+//! The parent sends a job and the page index of its keys.
+//! It then reads replies until every template is rendered or one fails.
 
 use std::io::{self, Read, Write};
 
@@ -33,7 +34,7 @@ pub(super) fn receive<T: DeserializeOwned>(stream: impl Read) -> io::Result<T> {
 }
 
 pub(super) fn write_frame(mut stream: impl Write, bytes: &[u8]) -> io::Result<()> {
-    // Write once, so that the reader does not wake up for the length alone.
+    // Send the length and the payload in a single write, so that the reader wakes up only once.
     stream.write_all(&[&bytes.len().to_ne_bytes(), bytes].concat())
 }
 

@@ -119,7 +119,7 @@ impl Worker {
         Ok(rendering)
     }
 
-    /// Returns whether the child is alive, and has done little work so far.
+    /// Returns whether the child is alive and has used less CPU time than `REUSE_CPU_TIME_MAX`.
     pub(super) fn is_reusable(&mut self) -> bool {
         let is_alive = matches!(self.child.try_wait(), Ok(None));
         is_alive

@@ -10,10 +10,11 @@ use nix::unistd::{getegid, geteuid};
 use crate::host::atomic_file::{Attributes, Chown, PRIVATE, UNTRUSTED};
 use crate::host::extended_attributes::ExtendedAttributes;
 
-/// The permissions of a file that did not exist.
+/// The default mode of an output file when there is no old file to inherit a mode from.
 pub(super) const NEW_FILE_MODE: u32 = 0o644;
 
-/// The mode bits that are copied from a link's target. They exclude setuid and shared writes, since the target is untrusted.
+/// The mode bits that are copied from a link's target. The target is untrusted, so the mask drops setuid, setgid,
+/// the sticky bit, and write access for group and others.
 const INHERITED: u32 = 0o755;
 
 const GROUP: u32 = 0o070;
@@ -77,7 +78,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // Remove shared access when the ACL is dropped, so that the ACL's mask does not become the group's permission.
+    // The ACL is not copied. With an ACL, the group bits hold its mask, which may grant more than the group had.
+    // So restrict the file to its owner.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -109,7 +111,8 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the directories that keep other users from `target`, but not from the files in `directory`.
+/// Lists the directories on the path to `target` that deny search permission to other users.
+/// Skips `directory` and its ancestors, because they protect the replacement file as well.
 fn list_barriers(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

@@ -38,7 +38,8 @@ pub(crate) struct StatePlan {
     pub(super) rollout_subject: Subject,
     /// The last successful version of a hook that is defined in a key, if that definition has changed since.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether a key change has just delivered this hook. All hosts then start it at once, so even its first run needs a turn.
+    /// Whether the hook was started because its defining key changed. All hosts then start the hook simultaneously,
+    /// so even its first run needs a rollout turn.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -46,7 +47,7 @@ pub(crate) struct StatePlan {
     pub(super) files: Vec<FilePlan>,
     /// The hook's command, with empty `words` if there is none. Checks run with the same user, environment and timeout.
     pub(crate) spec: Arc<CommandSpec>,
-    /// The command that must pass after `spec`.
+    /// The health check that must pass after the hook's command.
     pub(crate) verify: Option<CommandSpec>,
     /// Whether a failure ends the hook.
     pub(super) stops: bool,
@@ -59,14 +60,15 @@ pub(crate) struct StatePlan {
     /// The directory that contains the hook file.
     pub(super) directory: PathBuf,
     pub(super) state: PathBuf,
-    /// The variables for `env()`.
+    /// The environment variables that templates can read with `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// The cached results of the last rendering's ordering check, which let the next rendering skip a second pass.
+    /// The cached results of checking whether a template's output depends on iteration order.
+    /// They let the next rendering skip that check, which costs a second pass.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
-/// One file that is rendered.
+/// The resolved settings of one output file.
 #[derive(Clone, Debug)]
 pub(crate) struct FilePlan {
     pub(super) text: TemplateText,
@@ -127,12 +129,12 @@ impl StatePlan {
         })
     }
 
-    /// Returns a subject for each of the hook's keys.
+    /// Returns a watch target (API, key and recursion) for each of the hook's keys.
     pub(crate) fn subjects(&self) -> Vec<Subject> {
         self.subject.with_keys(&self.more_keys)
     }
 
-    /// Returns the keys of the documents with variables. A later document overrides an earlier one.
+    /// Returns the keys in the hook's `vars` setting, which hold template variables. A later key overrides an earlier one.
     pub(crate) fn vars(&self) -> &[VarsKey] {
         &self.hook.files.vars
     }
@@ -152,7 +154,7 @@ impl StatePlan {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
 
-    /// Returns the names in `services`, which only count with `rollout`.
+    /// Returns the names in the hook's `services` setting. The setting is ignored without `rollout`.
     pub(crate) fn named_services(&self) -> &[String] {
         match &self.hook.turn.services {
             Some(names) if self.at_once.is_some() => names,
@@ -174,12 +176,12 @@ impl StatePlan {
             .collect()
     }
 
-    /// Returns whether its services are announced only after `verify` has passed.
+    /// Returns whether the hook keeps its services unannounced during a change, until `verify` has passed.
     pub(super) fn withholds(&self) -> bool {
         self.hook.turn.withdraws && !self.named_services().is_empty()
     }
 
-    /// Returns the time for `verify` to pass, and for the services to return.
+    /// Returns the timeout for `verify` to pass and for the services to be announced again.
     pub(super) fn verify_timeout(&self) -> Duration {
         self.hook
             .turn
@@ -188,7 +190,7 @@ impl StatePlan {
             .unwrap_or_default()
     }
 
-    /// Returns the settings that the decisions of a guarded hook depend on.
+    /// Returns the options for the rollout state machine.
     pub(super) fn options(&self) -> Options {
         Options {
             at_once: self.at_once,

@@ -55,7 +55,7 @@ struct Run {
     claims: Rc<OnceCell<Vec<File>>>,
     /// The state file as it was at the start.
     record: RenderRecord,
-    /// The files as they were when they were last compared.
+    /// The metadata of the hook's files at the last comparison, which is used to detect external changes.
     signature: Signature,
     /// The rendering task, which returns `None` if the hook is stopping.
     work: JoinSet<Option<Prepared>>,
@@ -94,7 +94,8 @@ pub(in crate::agent::hook) async fn run(
     notify.update(&plan.name, |status| status.has_lock = true);
     record.adapt(&plan).map_err(RunError::State)?;
 
-    // Inherit a renamed hook's pending command, because the files may be right while the service is still down.
+    // If this hook was renamed while its command was pending, run the command under the new name.
+    // The files may already be up to date although the service is still down.
     if plan.hook.source.is_some() && inherits_pending_command(&plan) {
         record.is_command_pending = true;
     }
@@ -130,7 +131,8 @@ pub(in crate::agent::hook) async fn run(
     for warning in run.plan.warnings() {
         run.print(&format!("warning: {warning}"));
     }
-    // Claim the files now, so that the first hook to start gets a shared file. Each later attempt reports a conflict.
+    // Lock the output files now, so that the hook that starts first wins if two hooks write the same file.
+    // Ignore a conflict here, because each rendering retries the locks and reports it.
     let _ = run.claim_files();
 
     let attempt = Attempt {
@@ -324,7 +326,7 @@ impl Run {
         }
     }
 
-    /// Returns the exit code if a failure stops the hook.
+    /// Passes a finished rendering to the guard. Returns an exit code if a failure stops the hook.
     fn handle_prepared(&mut self, ended: Result<Option<Prepared>, JoinError>) -> Option<u8> {
         match ended {
             Ok(Some(prepared)) => {
@@ -338,7 +340,8 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Skip keys that belong to another version of the hook. A hook on hold continues, but only to restore lost files.
+                // Discard the rendering if the hook's stored definition has changed.
+                // A hook on hold still passes the rendering to the guard, which then only restores lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
                 if prepared.is_outdated && prepared.hold.is_none() {
@@ -366,7 +369,7 @@ impl Run {
         }
     }
 
-    /// Reports the warnings of a rendering, and logs those that the last one did not have.
+    /// Publishes a rendering's warnings in the hook's status, and logs the new warnings.
     fn show_warnings(&self, prepared: &Prepared) {
         // Keep the previous warnings after an error, because the previous files stay in place.
         if prepared.files.is_err() {
@@ -395,7 +398,8 @@ impl Run {
             self.lookout.set_omitted(state.omitted);
         }
 
-        // Report the start during an outage too if an earlier run wrote the files, so that the boot need not wait for the cluster.
+        // If an earlier run wrote the files, report readiness even during an outage, so that booting does not need
+        // the cluster.
         let can_start_offline = state.outage.is_some() && self.record.index > 0;
         if state.was_reached || can_start_offline {
             self.notify.mark_started(name);
@@ -459,13 +463,14 @@ impl Run {
 
     /// Corrects the hook's confirmed index after a skipped event or a restarted watch.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // Render after an event that a listing hid, because an announcer waits even for a write that leaves its value unchanged.
+        // Render again if an event was skipped because a newer listing already included it. An announcer may be waiting
+        // for the hook to confirm that event's index, even if the write changed no value.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());
         }
 
-        // Reset the confirmed index if the new watch starts before it, as it can after a restore.
+        // Reset the confirmed index if the store's index has gone backwards, as it can after a restore from a backup.
         if state.start != self.seen.start && rendered > Some(state.start) {
             self.notify.update(&self.plan.name, |status| {
                 if let Some(follower) = &mut status.follower {

@@ -1,8 +1,8 @@
 //! Debouncing and retries of a state-based hook. This module does no I/O, and takes the time as a parameter.
 //!
 //! An event only marks the hook as changed. It acts once nothing has changed for the quiet period, or when the
-//! longest wait is over. A rendering that failed is tried again with growing delays, until it succeeds or there is something
-//! else to do.
+//! maximum delay has elapsed. A failed rendering is retried with exponential backoff, until it succeeds or a new change
+//! arrives.
 
 use std::time::{Duration, Instant};
 
@@ -48,7 +48,7 @@ struct Failed {
     retry_at: Instant,
 }
 
-/// The schedule of one hook.
+/// The debounce and retry state that decides when a hook renders next.
 #[derive(Clone, Debug)]
 pub(super) struct Schedule {
     wait: Wait,
@@ -104,12 +104,12 @@ impl Schedule {
         is_due
     }
 
-    /// Records a success.
+    /// Records a successful attempt, which cancels any pending retry.
     pub(super) fn succeed(&mut self) {
         self.failed = None;
     }
 
-    /// Records a failure of the work with this digest. Returns the number of tries and the delay until the next.
+    /// Records that the rendering with `digest` failed. Returns the number of attempts and the delay before the retry.
     pub(super) fn fail(&mut self, digest: &str, now: Instant) -> (u32, Duration) {
         let before = self.failed.take().filter(|failed| failed.digest == digest);
         let tries = before.map_or(0, |failed| failed.tries).saturating_add(1);

@@ -1,7 +1,8 @@
 //! Version changes of a hook that is defined in a key: the running, the stored, and the last successful version may differ.
 //!
-//! The hook reads its own key together with its other keys, and acts only while that key has its own text. Until it has passed,
-//! it keeps the rollout of the previous version, whose commands also serve for a rollback.
+//! The hook reads its defining key together with its other keys, and acts only while the stored definition matches the
+//! running version. Until a new version has succeeded on this host, it stays in the previous version's rollout, and a
+//! rollback runs the previous version's commands.
 
 use std::sync::Arc;
 
@@ -16,7 +17,7 @@ use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
 
-/// The steps that a new version needs although it changes no file.
+/// The steps that a new hook version must run even if it changes no file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UntriedSteps {
     None,
@@ -27,7 +28,7 @@ pub(super) enum UntriedSteps {
 }
 
 impl StatePlan {
-    /// Returns the hook's subjects, plus the key that defines the hook if they do not already cover it.
+    /// Returns the keys to watch: the hook's configured keys, plus the key that defines the hook unless they include it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -43,7 +44,7 @@ impl StatePlan {
         subjects
     }
 
-    /// Returns whether these keys belong to another version of the hook.
+    /// Returns whether the hook's definition in `tree` differs from the running version.
     pub(super) fn is_outdated_in(&self, tree: &Tree) -> bool {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
@@ -54,7 +55,8 @@ impl StatePlan {
             return false;
         };
 
-        // Distrust a version that has not passed here: it may have failed elsewhere, and this host would not see it reverted.
+        // Assume a replacement if this hook version has never succeeded on this host. The version may have failed on other
+        // hosts and been reverted, which this host cannot see.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
@@ -76,7 +78,7 @@ impl StatePlan {
         })
     }
 
-    /// Returns the digest of the keys without the hook's own key, whose changes need not run the command.
+    /// Returns the digest of the watched keys. Excludes the hook's defining key, whose changes need not run the command.
     pub(super) fn digest_values(&self, tree: &Tree) -> String {
         let count = self.subjects().len();
         if tree.parts().len() <= count {
@@ -87,7 +89,7 @@ impl StatePlan {
             .to_owned()
     }
 
-    /// Returns the hook version that last passed on this host, if it differs from this version.
+    /// Returns the hook version that last succeeded on this host, if it differs from the version in this plan.
     pub(in crate::agent::hook) fn read_previous_version(&self) -> Option<Hook> {
         let present = self.hook.source.as_ref()?;
         let passed = RenderRecord::peek(&self.state).hook?;
@@ -98,7 +100,7 @@ impl StatePlan {
         passed.parse().ok()
     }
 
-    /// Adds the safeguards of the previous version, so that a change cannot escape them by removing them.
+    /// Inherits `rollout` and rollback from the previous hook version, so that they still protect an edit that removes them.
     pub(in crate::agent::hook) fn succeed(&mut self, previous: Self) {
         if let Some(limit) = previous.at_once {
             self.at_once = Some(
@@ -121,12 +123,12 @@ impl StatePlan {
         has_inherited && !self.is_untried(record)
     }
 
-    /// Returns whether the hook is defined in a key, and this version has yet to pass on this host.
+    /// Returns whether the hook is defined in a key, and its current definition has not yet succeeded on this host.
     pub(super) fn is_untried(&self, record: &RenderRecord) -> bool {
         self.hook.source.is_some() && self.hook.source != record.hook
     }
 
-    /// Returns the plan of the last successful version, or `None` once this version has passed.
+    /// Returns the plan of the previous hook version, or `None` once the current version has succeeded on this host.
     pub(super) fn find_previous(&self, record: &RenderRecord) -> Option<&Self> {
         if self.is_untried(record) {
             self.previous.as_deref()
@@ -135,7 +137,8 @@ impl StatePlan {
         }
     }
 
-    /// Returns the plan for a rollback: this version's paths, with the commands that passed with the last good files.
+    /// Returns the plan for a rollback.
+    /// It has the current output paths, but the commands of the last successful hook version.
     pub(super) fn for_rollback(self: &Arc<Self>, record: &RenderRecord) -> Arc<Self> {
         let Some(previous) = self.find_previous(record) else {
             return Arc::clone(self);
@@ -150,7 +153,7 @@ impl StatePlan {
         })
     }
 
-    /// Returns the steps that this version must run even if its files are in place.
+    /// Returns the steps that a new hook version must run even if its files are already up to date.
     pub(super) fn find_untried_steps(&self, record: &RenderRecord) -> UntriedSteps {
         if !self.is_untried(record) {
             return UntriedSteps::None;

@@ -33,6 +33,26 @@ def test_the_undo_of_a_failed_rename_runs_the_old_command_on_the_failed_host(pai
     assert steps[-1] == (failed, "start", "A1")
 
 
+def test_a_renamed_hook_keeps_the_pending_command_across_a_restart(group):
+    [host] = group.hosts
+    unguarded = group.to_hook(rollout=None, healthy_for=None, on_failure=None)
+    group.change(unguarded)
+    fault = host.flag("fail-start")
+    group.ctl("apply", group.commit(unguarded, "2"))
+    host.wait_for_count("start", "A2")
+
+    # Without its value, the renamed hook claims the file but cannot begin.
+    renamed = {HOOKS: {"site.yaml": group.to_hook(command="repair")}}
+    group.ctl("apply", group.write({"other": "1"}, others=renamed))
+    wait_for(lambda: "site" in [claim.read_text() for claim in host.state.glob(".*.claim")], "the renamed hook claims the file")
+    host.kill()
+    fault.unlink()
+
+    group.ctl("apply", group.write({"value": "2"}, others=renamed))
+    host.start()
+    host.wait_for_count("repair", "A2")
+
+
 def test_a_renamed_hook_waits_for_the_running_command_of_the_old_one(group):
     [host] = group.hosts
     gate = host.flag("hold-start")

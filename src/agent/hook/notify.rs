@@ -153,6 +153,22 @@ impl Notify {
         self.publish();
     }
 
+    /// Records that this process holds the lock of a hook, and takes the status file over from any other process.
+    pub(super) fn record_lock(&self, name: &str) {
+        self.update(name, |status| status.has_lock = true);
+        let Some(directory) = &self.directory else {
+            return;
+        };
+
+        // Write the file now, because the hook may stop and release its lock before the next report.
+        let path = directory.join(format!("{name}{EXTENSION}"));
+        let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
+        if is_foreign && let Some(status) = self.hooks.borrow().get(name) {
+            // Ignore an error, because the next report writes the file again.
+            let _ = write(&path, status);
+        }
+    }
+
     /// Writes the changed status files, and sends the statuses to this host's daemon.
     fn publish(&self) {
         let Some(directory) = &self.directory else {

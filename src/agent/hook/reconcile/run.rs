@@ -20,7 +20,7 @@ use super::rendering::latest::HookRenderer;
 use super::rendering::prepare::{Prepared, SourceCheck};
 use super::schedule::Schedule;
 use super::storage::backup;
-use super::storage::claim::{ClaimError, claim, inherits_pending_command};
+use super::storage::claim::{ClaimError, claim, inherit_pending_command};
 use super::storage::origin::Origin;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
@@ -91,14 +91,9 @@ pub(in crate::agent::hook) async fn run(
         RecordFile::open(&plan.state, &plan.subject.label()).map_err(RunError::State)?;
     drop(gate);
 
-    notify.update(&plan.name, |status| status.has_lock = true);
+    notify.record_lock(&plan.name);
     record.adapt(&plan).map_err(RunError::State)?;
-
-    // If this hook was renamed while its command was pending, run the command under the new name.
-    // The files may already be up to date although the service is still down.
-    if plan.hook.source.is_some() && inherits_pending_command(&plan) {
-        record.is_command_pending = true;
-    }
+    inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
 
     let registration = plan.at_once.map(|_| {
         Registration::note(

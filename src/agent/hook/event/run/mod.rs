@@ -107,7 +107,7 @@ pub(crate) async fn run(
             let (state, loaded) =
                 EventStateFile::open(path, &plan.subject).map_err(RunError::State)?;
             let name = plan.name.as_deref().unwrap_or(EXEC_WATCH);
-            notify.update(name, |status| status.has_lock = true);
+            notify.record_lock(name);
             (Some(state), restore(&plan, loaded, print)?)
         }
         None => (None, None),

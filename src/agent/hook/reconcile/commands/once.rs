@@ -21,7 +21,7 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::rendering::empty_source::wait_for_sources;
 use crate::agent::hook::reconcile::rendering::prepare::{Prepared, look_up_host, prepare};
 use crate::agent::hook::reconcile::storage::backup;
-use crate::agent::hook::reconcile::storage::claim::claim;
+use crate::agent::hook::reconcile::storage::claim::{claim, inherit_pending_command};
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::origin::Origin;
 use crate::agent::hook::reconcile::storage::record::{RecordFile, RenderRecord};
@@ -148,6 +148,7 @@ async fn try_write(
     };
     record.adapt(plan).map_err(OnceError::failed)?;
 
+    inherit_pending_command(plan, &file, &mut record).map_err(OnceError::failed)?;
     let _claims = claim(plan).map_err(OnceError::failed)?;
     for line in backup::clear_directories(plan, &record) {
         print(Some(&plan.name), &line);

@@ -4,7 +4,8 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::record::RenderRecord;
+use super::record::{RecordFile, RenderRecord};
+use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::lock_file;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::plan::StatePlan;
@@ -35,8 +36,25 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
+/// Takes over the pending command of a hook from a key that has been renamed. The files may already be up to date although
+/// the service is still down.
+///
+/// Call this before [`claim`], which overwrites the name of the previous hook. For the same reason, it saves the record at once.
+pub(crate) fn inherit_pending_command(
+    plan: &StatePlan,
+    file: &RecordFile,
+    record: &mut RenderRecord,
+) -> Result<(), StateError> {
+    if plan.hook.source.is_none() || !has_unfinished_predecessor(plan) {
+        return Ok(());
+    }
+
+    record.is_command_pending = true;
+    file.save(record).map_err(StateError::Write)
+}
+
 /// Returns whether one of the plan's output files was last written by another hook that ended with its command pending.
-pub(crate) fn inherits_pending_command(plan: &StatePlan) -> bool {
+fn has_unfinished_predecessor(plan: &StatePlan) -> bool {
     plan.resolved_dests().into_iter().any(|dest| {
         let path = to_path(plan, &dest);
         let writer = fs::read_to_string(&path).unwrap_or_default();

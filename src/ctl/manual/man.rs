@@ -104,7 +104,12 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
     let mut page = Vec::new();
     man.render_title(&mut page)?;
     man.render_name_section(&mut page)?;
+
+    // Do not justify the synopsis, because a group of alternatives can fill a whole line that has no space to stretch.
+    page.extend(b".na\n");
     man.render_synopsis_section(&mut page)?;
+    page.extend(b".br\n.ad\n");
+
     man.render_description_section(&mut page)?;
     if command
         .get_arguments()

@@ -138,7 +138,7 @@ pub(crate) enum StateError {
     /// The file was written for different keys. Holds the path, the recorded subject and the expected subject.
     #[error("{0} is the state of a watch of {1}, not of {2}; remove it, or use another file")]
     OtherSubject(PathBuf, Subject, Subject),
-    /// A write of the state file failed, and cannot be retried later.
+    /// A write of the state file failed when the hook started or stopped.
     #[error("cannot save the state: {0}")]
     Write(io::Error),
 }

@@ -36,7 +36,7 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Takes over the pending command of a hook from a key that has been renamed. The files may already be up to date although
+/// Takes over the pending command of a renamed hook that is defined in a key. The files may already be up to date although
 /// the service is still down.
 ///
 /// Call this before [`claim`], which overwrites the name of the previous hook. For the same reason, it saves the record at once.

@@ -12,6 +12,7 @@ use crate::cloud_config::merge::NAME;
 use crate::cloud_config::prepare::EtcdOptions;
 use crate::cluster::{Address, peer_address};
 use crate::config::validate::proxy::parse_mode;
+use crate::config::values::parse_bool;
 use crate::config::{has_snapshot, locate_data};
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::util::plural::counted;
@@ -111,12 +112,8 @@ fn find_destructive_change(
 ) -> Option<&'static str> {
     let is_worker =
         get(next, "ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
-    let is_forced = get(next, "ETCD_FORCE").is_some_and(|value| {
-        !matches!(
-            value.to_lowercase().as_str(),
-            "0" | "f" | "false" | "no" | "off"
-        )
-    });
+    let is_forced =
+        get(next, "ETCD_FORCE").is_some_and(|value| !matches!(parse_bool(value), Ok(false)));
 
     if is_worker {
         Some("makes the host a worker")

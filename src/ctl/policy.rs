@@ -1,4 +1,4 @@
-//! How a command uses its connection to the cluster: its retries, its timeouts and its default endpoint.
+//! The connection policy of a command: its retries, its timeouts and its default endpoint.
 //!
 //! Each row in a table of commands names one of the functions here, so a new command cannot omit the decision.
 

@@ -17,7 +17,7 @@ pub(crate) const MEMBERS_HEADER: HeaderName = HeaderName::from_static("x-oxetcd-
 /// The longest time for which a member delays a poll to confirm its quorum.
 pub(crate) const QUORUM_WAIT_MAX: Duration = Duration::from_millis(2500);
 
-/// How recent the confirmation of a quorum must be.
+/// The required freshness of a quorum confirmation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// The member may reuse one that it got for another host.

@@ -22,7 +22,7 @@ use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
 use crate::store::Store;
 
-/// How far each notification extends systemd's start timeout. Notifications are sent repeatedly, because replaying a large
+/// The extension of systemd's start timeout per notification. Notifications are sent repeatedly, because replaying a large
 /// log or waiting for other members can take arbitrarily long.
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);

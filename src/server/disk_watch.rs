@@ -15,7 +15,7 @@ use crate::host::block_device::BlockDevice;
 /// The polling interval for the kernel's I/O counters.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long a disk with pending requests may complete none of them before it counts as stuck.
+/// The timeout after which a disk that completes none of its pending requests counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
 /// Monitors the log and the disk that holds `directory`, until the driver stops.

@@ -193,7 +193,7 @@ impl Hook {
 pub struct Problem {
     /// The 1-based line number, or `None` if the problem concerns the whole file.
     pub line: Option<usize>,
-    /// What is wrong at that place in the file.
+    /// The cause of the error, without its position.
     pub kind: ProblemKind,
 }
 

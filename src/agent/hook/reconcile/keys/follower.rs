@@ -80,7 +80,7 @@ pub(crate) struct Follower {
     list_at: Instant,
 }
 
-/// How far a feed is synchronized with the store.
+/// The synchronization state of a feed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// Events cannot bring the keys up to date.

@@ -1,4 +1,4 @@
-//! What a state hook keeps in its state directory.
+//! The persistent state of a state hook.
 //!
 //! `record` is the state file, `origin` names the cluster, and `registration` notes the rollout. `backup`, `good` and `unchecked`
 //! keep earlier versions of the rendered files, and `lineage` chooses the version for a rollback. `claim` gives each file one

@@ -50,7 +50,7 @@ pub(crate) struct Tree {
     pub(crate) range_keys: usize,
     /// Whether the tree may lack keys that the user may not read.
     pub(crate) is_partial: bool,
-    /// How much of the watched range the hook has permission to watch.
+    /// The part of the watched range that the hook's permissions cover.
     pub(crate) coverage: Coverage,
     /// Whether the tree retains keys from an earlier listing that the user may no longer read.
     has_kept_keys: bool,

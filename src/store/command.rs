@@ -1,4 +1,4 @@
-//! The commands that the store applies.
+//! Defines the commands that are replicated through the Raft log and applied to the store.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
 use crate::fleet::renewal::Renewal;
 use crate::fleet::rollout::state::RecordUpdate;
 
-/// The condition of a compare command; a field that is absent matches any file.
+/// The condition of a compare-and-swap, compare-and-delete or TTL refresh. A field that is `None`
+/// is not checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
     /// The value that the file must have.
@@ -271,7 +272,8 @@ pub struct Stamped {
     pub command: Command,
 }
 
-/// A decoded log entry of any supported cluster version. Commands added after version 1 go here, not into [`Command`].
+/// A decoded log entry of any supported cluster version. Add new commands here, because [`Command`]
+/// holds only the commands of cluster version 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LogEntry {
     /// A command that has existed since cluster version 1.
@@ -294,13 +296,13 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         renewals: mvcc::Renewals,
     },
-    /// The renewal of several announced keys.
+    /// The renewal of the TTLs or leases of several service keys.
     KeyRenewals {
         stamp: ClusterTime,
         id: Option<CommandId>,
         command: KeyRenewals,
     },
-    /// A change of the join permits.
+    /// A change to the join permits, which allow hosts to become members.
     Permits {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -369,7 +371,7 @@ impl LogEntry {
     }
 }
 
-/// The command that renews announced keys of both keyspaces.
+/// The command that renews the TTLs (v2) or leases (v3) of keys that announce service instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyRenewals {
     /// The caller, whose rights to the v3 keys are checked when the command is applied.
@@ -380,7 +382,8 @@ pub(crate) struct KeyRenewals {
     pub(crate) renewals: Vec<Renewal>,
 }
 
-/// The command that stores a decision of the coordinator. It has no effect unless all its conditions hold.
+/// The command that stores a decision of the rollout coordinator, which runs on the leader. It has
+/// no effect unless all its conditions still hold when it is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.

@@ -1,4 +1,5 @@
-//! Events: the responses to commands, and what watchers receive.
+//! Defines v2 events. An event describes an operation on a node, and serves both as the response to
+//! the client and as the notification to watchers.
 
 use super::{ClusterTime, Path, Value};
 

@@ -1,4 +1,5 @@
-//! The records of rollouts and drains, and the queries that have the same meaning at every cluster version.
+//! Provides one query interface to the rollout and drain records, hiding that their representation
+//! changes at cluster version 6.
 
 use crate::fleet::rollout::coordinator::Queue;
 use crate::fleet::rollout::legacy::{Records, Registration, TurnQueue};
@@ -19,7 +20,7 @@ pub(crate) enum FleetRecords {
 /// One host's hook in a rollout.
 #[derive(Clone, Copy)]
 pub(crate) struct RegisteredHook<'a> {
-    /// The hook's keys, other than the key that names the rollout.
+    /// The keys that the hook follows in addition to the rollout's main key.
     pub(crate) keys: &'a [String],
     /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: &'a [String],
@@ -27,7 +28,7 @@ pub(crate) struct RegisteredHook<'a> {
     pub(crate) trust: StepTrust,
     pub(crate) has_failed: bool,
     pub(crate) has_turn: bool,
-    /// The id of the daemon process that holds the hook's turn.
+    /// The id of the daemon process that holds the hook's turn (its permission to apply a change).
     pub(crate) holder: Option<u64>,
 }
 
@@ -105,8 +106,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that other hosts may have to wait for even if they share no rollout. Such a host has a recorded
-    /// absence, a queued reboot or a service instance.
+    /// Lists the hosts that have a recorded absence, a queued reboot or a service instance. Other
+    /// hosts may have to wait for these hosts even without sharing a rollout with them.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -183,8 +184,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys followed by the hooks that have halted a rollout, now or earlier. The key that names the rollout is
-    /// not included.
+    /// Lists the keys that the failed hooks follow, for the rollout's current and earlier halts.
+    /// The rollout's main key (`group.key`) is not included.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

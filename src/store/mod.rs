@@ -229,7 +229,8 @@ impl Store {
         }
     }
 
-    /// Returns the alarm, if any, that currently blocks commands that [need space](Command::needs_space).
+    /// Returns the alarm, if any, that currently blocks commands that [store new
+    /// data](Command::needs_space).
     pub fn write_stop(&self) -> Option<Alarm> {
         self.alarms.stops_writes(self.members.entries().count())
     }

@@ -69,14 +69,17 @@ impl Store {
         has_clock
     }
 
-    /// Returns the number at which a revision, or the ID of a change, continues after a recovery at the time `now`.
+    /// Returns the value to which a counter (the v3 revision or the audit record ID) jumps from
+    /// `current`, after a recovery at the time `now`.
     pub(super) fn skip_by_clock(&self, current: u64, now: WallTime) -> u64 {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns an upper bound on the change IDs that the old cluster used, if this data was recovered below cluster
-    /// version 5 and so has no audit log. The bound is derived from the store index, which the recovery set to the wall
-    /// time.
+    /// Returns the ID after which an empty audit log starts numbering its records.
+    ///
+    /// Data recovered below cluster version 5 has no audit log, but the old cluster may have issued
+    /// IDs later. To skip those IDs, derive the result from the store index, which the recovery set
+    /// to the wall time.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }

@@ -1,4 +1,4 @@
-//! The cluster's clock.
+//! Defines two kinds of timestamp: the replicated cluster clock that deadlines use, and wall time.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `PUT` and `DELETE` with `prevValue` or `prevIndex`.
+//! Applies compare-and-swap and compare-and-delete: `PUT` and `DELETE` with `prevValue` or
+//! `prevIndex`.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `PUT` with `prevExist=false`, and `POST`.
+//! Creates v2 nodes, either at a given key (`PUT` with `prevExist=false`) or under a generated,
+//! increasing name (`POST`).
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use crate::cluster::ClusterVersion;
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
-/// Maximum number of names examined for an in-order key, so that existing keys cannot make a creation slow.
+/// Maximum number of existing names to examine when generating the name of an in-order (`POST`)
+/// key. This bounds the cost of one creation.
 const NAMES_TRIED: usize = 100;
 
 /// The treatment of an existing file at the key of a new node.

@@ -1,4 +1,5 @@
-//! Expiry of nodes.
+//! Removes v2 nodes whose TTL has run out. Expiry goes through the Raft log, so all members remove
+//! the same nodes.
 
 use std::sync::Arc;
 

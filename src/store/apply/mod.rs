@@ -31,19 +31,21 @@ use super::{
 use crate::access::Author;
 
 impl Store {
-    /// Applies the next log entry: advances the clock to its timestamp (never backwards), and executes its command.
+    /// Applies the next log entry: advances the clock to its timestamp (never backwards), and
+    /// executes its command.
     ///
-    /// Appends the resulting events in order to the history, and to `events` for delivery to watchers. Returns the
-    /// response to the command, or `None` for:
+    /// Appends the resulting events in order to the history, and to `events` for delivery to
+    /// watchers. Returns the response to the command, or `None` for:
     ///
     /// - [`Command::Expire`], [`Command::Tick`] and [`Command::SetWallClock`];
-    /// - a [`Command::RemoveMember`] whose key belongs to another member;
+    /// - a [`Command::RemoveMember`] that deletes no key, because another member has taken the key
+    ///   over or the host never joined;
     /// - a command that is skipped because its id was already applied.
     ///
     /// # Errors
     ///
-    /// A v2 API error; see [`Code`]. A failed command still updates the clock, the counters and the set of applied
-    /// command ids.
+    /// A v2 API error; see [`Code`]. A failed command still updates the clock, the counters and the
+    /// set of applied command ids.
     pub fn apply(
         &mut self,
         entry: &Stamped,

@@ -1,4 +1,4 @@
-//! Requests with an idempotency key.
+//! Applies requests with an idempotency key at most once, so that clients can safely retry them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Join permits, learners that await an operator's promotion, and the flag for clusters formed from etcd 3's options or data.
+//! Manages join permits, which allow hosts to become members, and the learners that await promotion
+//! by an operator. Also tracks whether the cluster was formed from etcd 3's options or data.
 
 use crate::cluster::reconfiguration::ListedMember;
 use crate::cluster::{ClusterVersion, Member, MemberId, Permit, PermitChange};

@@ -1,4 +1,5 @@
-//! Storage of rollouts and drains. Their rules are in `fleet`.
+//! Stores and queries the records of rollouts and drains. The scheduling logic is in the `fleet`
+//! module.
 
 use std::sync::Arc;
 
@@ -38,12 +39,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether the cluster version schedules rollout turns and reboots in one queue.
+    /// Returns whether hosts wait in one shared queue to apply changes and to reboot, as they do
+    /// from cluster version 5 on.
     pub(crate) fn has_rule(&self) -> bool {
         self.version >= ClusterVersion::V5
     }
 
-    /// Returns whether the leader decides on turns, drains and reboots.
+    /// Returns whether the leader alone schedules rollouts, drains and reboots, as it does from
+    /// cluster version 6 on.
     pub(crate) fn has_coordinator(&self) -> bool {
         self.version >= ClusterVersion::V6
     }

@@ -1,4 +1,4 @@
-//! Unconditional writes (`PUT`).
+//! Applies unconditional v2 writes (a plain `PUT`).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `PUT` with `prevExist=true`, and with `refresh=true`.
+//! Updates existing v2 nodes: the value and TTL (`PUT` with `prevExist=true`), or only the TTL
+//! (`refresh=true`).
 
 use std::time::Duration;
 

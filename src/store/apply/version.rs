@@ -1,4 +1,4 @@
-//! Raising the cluster version.
+//! Raises the cluster version, and migrates the stored state to that version's representation.
 
 use crate::cluster::ClusterVersion;
 use crate::store::{Action, Code, Error, Event, Store, VersionRaise};

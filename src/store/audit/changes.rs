@@ -1,4 +1,5 @@
-//! The rollout coordinator's view of the history, and the automatic undo of a failed change.
+//! Lets the rollout coordinator query the audit log for key changes, and automatically undo a
+//! change whose rollout failed.
 
 use std::sync::Arc;
 

@@ -20,8 +20,8 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Omit the authorship proofs from the hash while there are none, so that it matches the hash at cluster
-            // version 5.
+            // Hash the authorship proofs only if there are any. This keeps the hash compatible with
+            // cluster version 5, which has no proofs.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),

@@ -54,7 +54,8 @@ impl StoredKey {
     }
 }
 
-/// Returns the diff between two versions of a key. Returns `None` if they are equal, or if each is absent or temporary.
+/// Returns the diff between two versions of a key, or `None` if its permanent value is unchanged.
+/// For this test, a version with a TTL or lease counts as absent.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,

@@ -1,4 +1,4 @@
-//! The replicated state of the audit log, and its bounds.
+//! Holds the audit log's records and tracked prefixes, and evicts old records to bound its size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(in crate::store) struct AuditLog {
     pub(super) head: Arc<AuditHead>,
     /// The record queues, indexed by [`RecordClass`].
     pub(super) queues: Arc<[RecordQueue; 3]>,
-    /// The authorship proofs of each keyspace, indexed by [`Api`].
+    /// The keys whose values were written by an authenticated caller, indexed by [`Api`].
     pub(super) proofs: [Proofs; 2],
 }
 

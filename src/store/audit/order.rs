@@ -1,4 +1,5 @@
-//! Executing a [`HistoryCommand`].
+//! Executes a [`HistoryCommand`]: applies a keys file, undoes a change, or starts or stops tracking
+//! a prefix.
 
 use std::sync::Arc;
 
@@ -112,7 +113,8 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Writes the keys of a planned change. First saves the current index and the keys' authorship proofs in `record`.
+    /// Writes the keys of a planned change. First notes in `record` the current index or revision,
+    /// and which of the old values had an authenticated author.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,

@@ -111,8 +111,9 @@ impl Store {
         })
     }
 
-    /// Plans rewriting a key that defines a hook with its current value, so that the key gains an authorship proof. Does
-    /// so only if the key has no proof and the caller can provide one.
+    /// Plans to rewrite a hook's definition with its unchanged value, so that `caller` is recorded
+    /// as its authenticated author. Returns `None` if `key` defines no hook, if it already has such
+    /// an author, or if the caller does not qualify as one.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -156,7 +157,8 @@ impl Store {
                     Some(inverse) => keys.push(inverse),
                     // Report a conflict, because the key to remove has since been given a TTL or a lease.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // Rewrite the unchanged value, so that its authorship proof reverts to the earlier state.
+                    // Write the unchanged value again. The original change only gave the key an
+                    // authenticated author, and this write reverts that.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }

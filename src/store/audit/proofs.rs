@@ -1,7 +1,9 @@
-//! Authorship proofs: evidence that an authenticated caller wrote a key's current value while access control was on.
+//! Authorship proofs: evidence that an authenticated caller wrote a key's current value while
+//! access control was on.
 //!
-//! Proofs exist from cluster version 6 on, and only for tracked keys. A proof refers to one version of its key, so any write
-//! that does not renew the proof invalidates it. Proofs are stored separately from the audit records, and outlive them.
+//! Proofs are recorded from cluster version 6 on, and only for tracked keys. A proof refers to one
+//! version of its key, so any write that does not renew the proof invalidates it. Proofs are stored
+//! separately from the audit records, and outlive them.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +33,8 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
-/// The rule for which values of an ordinary write (not an apply or undo) are attributed to its caller.
+/// The policy that decides for which written values the caller counts as the author. It covers
+/// ordinary writes, not `apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
     /// No value is attributed, because the write skipped access control. A member's own command is an example.

@@ -1,4 +1,4 @@
-//! One record of the audit log.
+//! Defines the records of the audit log, with their retention classes and size limits.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +42,8 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose previous values had an authorship proof. An undo restores these proofs.
+    /// The keys whose previous values had an authenticated author. An undo restores that status
+    /// with the values.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 

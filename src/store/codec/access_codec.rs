@@ -1,4 +1,5 @@
-//! The encoding of users and roles: changes in the log, and the rules in an image.
+//! Encodes and decodes users and roles: single changes for the Raft log, and all access rules for
+//! snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use crate::access::{Change, Permissions, Rules, User};
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::encoding::hash;
 
-/// The first byte of a change.
+/// The type tags that form the first byte of an encoded `Change`.
 mod kind {
     pub(crate) const ENABLE: u8 = 1;
     pub(crate) const DISABLE: u8 = 2;
@@ -18,7 +19,7 @@ mod kind {
     pub(crate) const REMOVE_ROLE: u8 = 8;
 }
 
-/// Append a change.
+/// Appends a change to users or roles as a type tag followed by its fields.
 pub(crate) fn put_change(out: &mut Vec<u8>, change: &Change) {
     match change {
         Change::Enable => out.push(kind::ENABLE),
@@ -64,7 +65,7 @@ pub(crate) fn put_change(out: &mut Vec<u8>, change: &Change) {
     }
 }
 
-/// Decode a change.
+/// Decodes a change to users or roles, as written by `put_change`.
 pub(crate) fn change(reader: &mut Reader<'_>) -> Result<Change, Malformed> {
     Ok(match reader.byte()? {
         kind::ENABLE => Change::Enable,
@@ -95,14 +96,14 @@ pub(crate) fn change(reader: &mut Reader<'_>) -> Result<Change, Malformed> {
     })
 }
 
-/// The hash of rules.
+/// Hashes the encoded access rules, so that equal rules have the same hash on every member.
 pub(crate) fn hash_rules(rules: &Rules) -> u64 {
     let mut encoded = Vec::new();
     put_rules(&mut encoded, rules);
     hash::bytes(&encoded)
 }
 
-/// Append the rules.
+/// Appends the access rules, with users and roles sorted by name.
 pub(crate) fn put_rules(out: &mut Vec<u8>, rules: &Rules) {
     out.push(u8::from(rules.enabled));
     put_number(out, rules.passwords);
@@ -120,7 +121,7 @@ pub(crate) fn put_rules(out: &mut Vec<u8>, rules: &Rules) {
     }
 }
 
-/// Decode the rules.
+/// Decodes the access rules written by `put_rules`. Rejects unsorted or duplicate names.
 pub(crate) fn rules(reader: &mut Reader<'_>) -> Result<Rules, Malformed> {
     let mut rules = Rules {
         enabled: reader.flag()?,
@@ -187,7 +188,8 @@ pub(super) fn text(reader: &mut Reader<'_>) -> Result<String, Malformed> {
     reader.text().map(str::to_owned)
 }
 
-/// Equal rules have one encoding.
+/// The error for unsorted or duplicate entries. Rejecting them ensures that a set of access rules
+/// has only one valid encoding.
 const OUT_OF_ORDER: Malformed = Malformed("users, roles or permissions are out of order");
 
 pub(super) fn insert_last<T>(

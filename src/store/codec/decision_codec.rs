@@ -1,4 +1,5 @@
-//! The encoding of the coordinator's decisions in the log, and of its records in an image.
+//! Encodes and decodes the rollout coordinator's decisions for the Raft log, and its table of
+//! rollout and drain records for snapshots.
 
 use bytes::Bytes;
 
@@ -11,7 +12,7 @@ use crate::store::command::AdminAction;
 use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 use crate::store::encoding::kind::STORE_DECISION;
 
-/// Encodes the body of a command.
+/// Encodes a decision of the rollout coordinator as the body of a log entry.
 pub(crate) fn encode_decision(decision: &FleetDecision) -> Bytes {
     let mut body = vec![STORE_DECISION];
     let out = &mut body;
@@ -32,7 +33,7 @@ pub(crate) fn encode_decision(decision: &FleetDecision) -> Bytes {
     body.into()
 }
 
-/// Decodes what follows the first byte of a command.
+/// Decodes a decision. `fields` is the log entry's body without its leading type tag.
 pub(super) fn decode_decision(fields: &[u8]) -> Result<FleetDecision, Malformed> {
     let mut reader = Reader::new(fields);
     let term = reader.number()?;

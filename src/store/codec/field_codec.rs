@@ -1,4 +1,5 @@
-//! The encoding of fields that several commands have.
+//! Encodes and decodes the fields that several commands share: node content, optional values and
+//! TTLs.
 
 use std::time::Duration;
 
@@ -7,7 +8,8 @@ use bytes::Bytes;
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_number, put_path};
 use crate::store::{Content, Path};
 
-/// Append a kind, and the fields of a new node.
+/// Appends an operation that creates a node: the type tag `kind`, then the node's path, content and
+/// TTL.
 pub(crate) fn put_new(
     out: &mut Vec<u8>,
     kind: u8,
@@ -24,12 +26,12 @@ pub(crate) fn put_new(
     put_ttl(out, ttl);
 }
 
-/// Decode the content of a new node.
+/// Decodes the content of a new node. An absent value means a directory.
 pub(crate) fn content(reader: &mut Reader<'_>) -> Result<Content, Malformed> {
     Ok(option(reader)?.map_or(Content::Directory, Content::Value))
 }
 
-/// Append bytes, or that there are none.
+/// Appends an optional byte string: a presence flag, then the bytes if present.
 pub(crate) fn put_option(out: &mut Vec<u8>, value: Option<&[u8]>) {
     out.push(u8::from(value.is_some()));
     if let Some(value) = value {
@@ -37,12 +39,12 @@ pub(crate) fn put_option(out: &mut Vec<u8>, value: Option<&[u8]>) {
     }
 }
 
-/// Decode bytes, if there are any.
+/// Decodes an optional byte string written by `put_option`.
 pub(crate) fn option(reader: &mut Reader<'_>) -> Result<Option<Bytes>, Malformed> {
     reader.flag()?.then(|| reader.value()).transpose()
 }
 
-/// Append a time to live.
+/// Appends an optional TTL: a presence flag, then seconds and nanoseconds if present.
 pub(crate) fn put_ttl(out: &mut Vec<u8>, ttl: Option<Duration>) {
     out.push(u8::from(ttl.is_some()));
     if let Some(ttl) = ttl {
@@ -51,7 +53,7 @@ pub(crate) fn put_ttl(out: &mut Vec<u8>, ttl: Option<Duration>) {
     }
 }
 
-/// Decode a time to live.
+/// Decodes an optional TTL written by `put_ttl`.
 pub(crate) fn ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, Malformed> {
     if !reader.flag()? {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! The encoding of enrolled hosts: changes in the log, and the records in an image.
+//! Encodes and decodes the hosts enrolled with managed TLS: single changes for the Raft log, and
+//! the whole host table for snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,7 @@ use crate::cluster::join_token::{P256Key, ShortId};
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
 use crate::store::encoding::kind::CHANGE_HOSTS;
 
-/// The first byte of a change.
+/// The type tags that identify the variant of an encoded `HostChange`.
 mod kind {
     pub(super) const SECURE: u8 = 1;
     pub(super) const ENROL: u8 = 2;
@@ -29,7 +30,7 @@ mod kind {
     pub(super) const RECORD_TOKEN: u8 = 10;
 }
 
-/// Encodes the body of a command.
+/// Encodes a change to the enrolled hosts as the body of a log entry.
 pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
     let mut body = vec![CHANGE_HOSTS];
     let out = &mut body;
@@ -93,7 +94,8 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
     body.into()
 }
 
-/// Decodes the fields of a command.
+/// Decodes a change to the enrolled hosts. `fields` is the log entry's body without its leading
+/// type tag.
 pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;
@@ -134,7 +136,7 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
     Ok(change)
 }
 
-/// Appends the hosts of a cluster with managed TLS.
+/// Appends the table of enrolled hosts, in the snapshot format of the given cluster version.
 pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersion) {
     put_number(out, hosts.withdrawals);
     put_ids(out, hosts.revoked_tokens.iter());
@@ -159,7 +161,7 @@ pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersio
     }
 }
 
-/// Decodes the hosts of a cluster with managed TLS.
+/// Decodes the table of enrolled hosts written by `put_hosts`.
 pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<Hosts, Malformed> {
     let mut hosts = Hosts::default();
     hosts.is_managed = true;

@@ -1,4 +1,4 @@
-//! The encoding of join permits and client URLs, in the log and in images.
+//! Encodes and decodes join permits and members' client URLs, for the Raft log and for snapshots.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ const HOLD: u8 = 2;
 const PROMOTE: u8 = 3;
 const MARK: u8 = 4;
 
-/// Encodes the body of the command that changes the permits.
+/// Encodes a change to the join permits as the body of a log entry.
 pub(crate) fn encode_permit_change(change: &PermitChange) -> Bytes {
     let mut out = vec![kind::CHANGE_PERMITS];
     match change {
@@ -68,7 +68,7 @@ pub(in crate::store) fn permits(reader: &mut Reader<'_>) -> Result<Permits, Malf
     })
 }
 
-/// Encodes the body of the command that sets the client URLs of a member.
+/// Encodes a member's new client URLs as the body of a log entry.
 pub(crate) fn encode_client_urls(member: MemberId, urls: &[String]) -> Bytes {
     let mut out = vec![kind::SET_CLIENT_URLS];
     put_member_id(&mut out, member);

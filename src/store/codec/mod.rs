@@ -1,7 +1,7 @@
-//! The encoding of commands in the log and between members.
+//! Encodes and decodes commands, for the Raft log and for forwarding between members.
 //!
-//! A forwarded command is only its body. An entry is a stamp, an optional id, and that body: the leader writes
-//! [`entry`] around a body.
+//! An encoded command is called a body. A member forwards only the body to the leader. The leader
+//! turns it into a log entry with [`entry`], which prepends a timestamp and an optional command id.
 
 pub(super) mod access_codec;
 pub(super) mod decision_codec;
@@ -42,24 +42,26 @@ use renewal_codec::decode_key_renewals;
 pub(crate) use renewal_codec::encode_key_renewals;
 use transaction_codec::{put_transaction, transaction};
 
-/// The longest stamp and id, in bytes.
+/// Maximum size of a log entry's header in bytes: timestamp, presence flag, member id and sequence
+/// number.
 const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
 
-/// Encode the body of a command.
+/// Encodes a command as the body of a log entry, without a timestamp or id.
 pub fn encode_command(command: &Command) -> Bytes {
     let mut out = Vec::with_capacity(USUAL_BYTES);
     put_command(&mut out, command);
     Bytes::from(out)
 }
 
-/// Encodes `command` as if wrapped in [`Command::Checked`] and, with a key, in [`Command::Once`].
+/// Encodes `command` as if wrapped in [`Command::Checked`]. If an idempotency `key` is given, the
+/// command is first wrapped in [`Command::Once`].
 pub(crate) fn encode_checked(check: Check, key: Option<&[u8]>, command: &Command) -> Bytes {
     let mut out = Vec::with_capacity(USUAL_BYTES);
     put_checked(&mut out, check, key, command);
     Bytes::from(out)
 }
 
-/// Encode an entry: a stamp, an id and the body of a command.
+/// Builds a log entry by prepending a timestamp and an optional id to an already encoded command.
 pub fn entry(stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) -> Bytes {
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + command.len());
     put_head(&mut out, stamp, id);
@@ -67,7 +69,7 @@ pub fn entry(stamp: ClusterTime, id: Option<CommandId>, command: &[u8]) -> Bytes
     Bytes::from(out)
 }
 
-/// Encode an entry.
+/// Encodes a command with its timestamp and id as a complete log entry.
 pub fn encode_stamped(stamped: &Stamped) -> Bytes {
     let mut out = Vec::with_capacity(HEAD_BYTES_MAX + 64);
     put_head(&mut out, stamped.stamp, stamped.id);
@@ -75,7 +77,7 @@ pub fn encode_stamped(stamped: &Stamped) -> Bytes {
     Bytes::from(out)
 }
 
-/// Decode the body of a command. Strings and values are copies.
+/// Decodes a command, copying its strings and values out of `body`.
 ///
 /// # Errors
 ///
@@ -87,7 +89,8 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
     Ok(command)
 }
 
-/// Decode an entry with a [`Command`]. Values share its bytes; the store copies those that it keeps.
+/// Decodes a log entry that holds a [`Command`]. The decoded values are slices of `bytes`; the
+/// store copies a value when it needs to keep it.
 ///
 /// # Errors
 ///
@@ -184,7 +187,8 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
-        // A former leader forwards its pending writes. Its decision then fails on its term.
+        // Accept decisions although only leaders create them, because a deposed leader forwards its
+        // pending writes. Such a decision is refused at apply time, since its Raft term is stale.
         [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
         [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),
@@ -226,7 +230,8 @@ fn decode_raise(fields: &[u8]) -> Result<VersionRaise, Malformed> {
     Ok(VersionRaise { version, members })
 }
 
-/// The stamp of an entry; none if it is too short, like the empty entry of a new leader.
+/// Returns the timestamp of a log entry. Returns `None` if the entry is too short to have one, such
+/// as the empty entry that a new leader appends.
 pub fn stamp_of(bytes: &[u8]) -> Option<ClusterTime> {
     let stamp = Reader::new(bytes).fixed().ok()?;
     Some(ClusterTime::from_nanos(stamp))
@@ -347,7 +352,7 @@ fn put_checked(out: &mut Vec<u8>, check: Check, key: Option<&[u8]>, command: &Co
     }
 }
 
-/// Append the kind of a command. Its fields follow.
+/// Appends a command's type tag, and returns `out` so that the caller can append the fields.
 fn begin(out: &mut Vec<u8>, kind: u8) -> &mut Vec<u8> {
     out.push(kind);
     out
@@ -374,7 +379,7 @@ fn command(reader: &mut Reader<'_>) -> Result<Command, Malformed> {
     Ok(Command::Checked { check, command })
 }
 
-/// Whether it is a command on keys that has no other one in it.
+/// Returns whether `kind` is the type tag of a single-key write or a transaction.
 fn is_on_keys(kind: u8) -> bool {
     matches!(
         kind,
@@ -395,7 +400,8 @@ fn unchecked(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
     Ok(Command::Once { key, command })
 }
 
-/// The fields of a command that has no other one in it.
+/// Decodes the fields of a command with the type tag `kind`. The wrappers `Checked` and `Once` are
+/// not accepted here.
 fn single(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
     Ok(match kind {
         kind::SET => Command::Set {
@@ -494,12 +500,12 @@ fn put_alarm_change(out: &mut Vec<u8>, change: AlarmChange) {
     out.extend([change.alarm.number(), u8::from(change.is_active)]);
 }
 
-/// Decode an alarm; also used by the image.
+/// Decodes an alarm. Log entries and snapshots share this encoding.
 pub(super) fn alarm(reader: &mut Reader<'_>) -> Result<Alarm, Malformed> {
     Alarm::from_number(reader.byte()?).ok_or(Malformed("unknown alarm"))
 }
 
-/// Whether the command with this body [needs space](Command::needs_space).
+/// Returns whether the encoded command [may store new data](Command::needs_space).
 pub fn needs_space(body: &[u8]) -> bool {
     match body {
         [kind::AUTHORED, ..] => split_authored(body).is_some_and(|(_, body)| needs_space(body)),
@@ -510,7 +516,7 @@ pub fn needs_space(body: &[u8]) -> bool {
     }
 }
 
-/// Append a member; also used by the image.
+/// Appends a member's id, public key, name and URLs. Log entries and snapshots share this encoding.
 pub(super) fn put_member(out: &mut Vec<u8>, member: &Member) {
     put_member_id(out, member.id);
     out.extend_from_slice(member.key.as_bytes());
@@ -519,7 +525,7 @@ pub(super) fn put_member(out: &mut Vec<u8>, member: &Member) {
     }
 }
 
-/// Decode a member.
+/// Decodes a member written by `put_member`.
 pub(super) fn member(reader: &mut Reader<'_>) -> Result<Member, Malformed> {
     Ok(Member {
         id: reader.member_id()?,

@@ -1,4 +1,5 @@
-//! The encoding of rollouts and drains: changes in the log, and the records in an image.
+//! Encodes and decodes rollouts and drains below cluster version 6: single changes for the Raft
+//! log, and all records for snapshots.
 
 use bytes::Bytes;
 
@@ -18,7 +19,8 @@ use crate::fleet::rollout::{
 use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 use crate::store::encoding::kind::CHANGE_RECORDS;
 
-/// The first byte of a change, and of a step.
+/// The type tags of `Change` variants, followed by the separately numbered tags of `RolloutStep`
+/// variants.
 mod kind {
     pub(super) const STEP: u8 = 1;
     pub(super) const RESUME: u8 = 2;
@@ -41,10 +43,12 @@ mod kind {
     pub(super) const UNABLE: u8 = 5;
 }
 
-/// The format of records with the additions of cluster version 5. It follows a 0, where format 1 has its revision.
+/// The number of the snapshot format that includes the fields added in cluster version 5. It is
+/// written after a zero byte. Format 1 starts with a nonzero revision, so the decoder can tell the
+/// formats apart.
 const FORMAT: u8 = 2;
 
-// A variant is encoded as its position in these lists.
+// Do not reorder these lists: each enum variant is encoded as its position in its list.
 const APIS: &[Api] = &[Api::V2, Api::V3];
 const RANKS: &[Rank] = &[Rank::First, Rank::Normal, Rank::Last];
 const CONDITIONS: &[Condition] = &[Condition::Working, Condition::New, Condition::Unfinished];
@@ -58,7 +62,7 @@ const PHASES: &[Phase] = &[
     Phase::Rejected,
 ];
 
-/// Encodes the body of a command.
+/// Encodes a change to the rollout and drain records as the body of a log entry.
 pub(crate) fn encode_record_change(change: &Change) -> Bytes {
     let mut body = vec![CHANGE_RECORDS];
     let out = &mut body;
@@ -152,7 +156,8 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
     body.into()
 }
 
-/// Decodes the fields of a command.
+/// Decodes a change to the rollout and drain records. `fields` is the log entry's body without its
+/// leading type tag.
 pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;
@@ -205,7 +210,8 @@ pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     Ok(change)
 }
 
-/// Appends the rollouts and drains.
+/// Appends all rollout and drain records. Uses the older format 1 unless they use fields added in
+/// cluster version 5.
 pub(crate) fn put_records(out: &mut Vec<u8>, records: &Records) {
     let has_additions = has_additions(records);
     if has_additions {
@@ -235,7 +241,7 @@ pub(crate) fn put_records(out: &mut Vec<u8>, records: &Records) {
     }
 }
 
-/// Decodes the rollouts and drains.
+/// Decodes the rollout and drain records written by `put_records`, in either format.
 pub(crate) fn records(reader: &mut Reader<'_>) -> Result<Records, Malformed> {
     let first = reader.number()?;
     if first == 0 && reader.byte()? != FORMAT {
@@ -366,7 +372,8 @@ fn put_registration(out: &mut Vec<u8>, host: &Registration) {
     put_view(out, &host.view);
     put_text(out, &host.reason);
     put_optional(out, host.applied, put_number);
-    // Without a holder, the count is the flag of cluster version 4.
+    // Encode `turn` and `holder` as one list. Without a holder, the list's length is 0 or 1, which
+    // matches the presence flag that cluster version 4 writes for `turn`.
     let turn = host.turn.into_iter().chain(host.holder);
     put_length(out, turn.clone().count());
     turn.for_each(|number| put_number(out, number));

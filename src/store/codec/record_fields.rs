@@ -1,4 +1,5 @@
-//! The encoding of the fields that both formats of rollouts and drains have.
+//! Encodes and decodes the field types that the rollout and drain codecs share, such as options,
+//! enums and maps.
 
 use imbl::OrdMap;
 
@@ -50,7 +51,7 @@ pub(super) fn optional<'a, T>(
     reader.flag()?.then(|| read(reader)).transpose()
 }
 
-/// Decodes a count and that many entries, sorted by key.
+/// Decodes a map as a count followed by its entries. Fails unless the keys are strictly ascending.
 pub(super) fn map<K: Ord + Clone, V: Clone>(
     reader: &mut Reader<'_>,
     entry: impl Fn(&mut Reader<'_>) -> Result<(K, V), Malformed>,

@@ -1,4 +1,4 @@
-//! The encoding of the command that renews several announced keys.
+//! Encodes and decodes the command that renews the TTLs or leases of several service keys at once.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, p
 use crate::store::encoding::kind;
 use crate::store::mvcc::codec::{caller, put_caller};
 
-/// Encodes the body of the command.
+/// Encodes a batch of key renewals as the body of a log entry.
 pub(crate) fn encode_key_renewals(command: &KeyRenewals) -> Bytes {
     let mut out = vec![kind::RENEW_KEYS];
     put_caller(&mut out, &command.caller);
@@ -25,7 +25,7 @@ pub(crate) fn encode_key_renewals(command: &KeyRenewals) -> Bytes {
     out.into()
 }
 
-/// Decodes the body after its first byte.
+/// Decodes a batch of key renewals. `fields` is the log entry's body without its leading type tag.
 pub(super) fn decode_key_renewals(fields: &[u8]) -> Result<KeyRenewals, Malformed> {
     let mut reader = Reader::new(fields);
     let command = KeyRenewals {

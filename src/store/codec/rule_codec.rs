@@ -1,4 +1,4 @@
-//! The encoding of what cluster version 5 adds to rollouts and drains.
+//! Encodes and decodes the rollout and drain fields that were added in cluster version 5.
 
 use super::access_codec::text;
 use super::record_fields::{
@@ -12,7 +12,8 @@ use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 
 const TRUSTS: &[StepTrust] = &[StepTrust::Unproven, StepTrust::Open, StepTrust::Proven];
 
-/// Returns whether the records have anything that format 1 lacks. Below cluster version 5 they never have.
+/// Returns whether the records use any field added in cluster version 5, and so need snapshot
+/// format 2.
 pub(super) fn has_additions(records: &Records) -> bool {
     !records.absences.is_empty()
         || !records.reboots.is_empty()
@@ -30,7 +31,8 @@ pub(super) fn has_additions(records: &Records) -> bool {
         })
 }
 
-/// Appends the part of format 2 that follows format 1.
+/// Appends the fields added in cluster version 5. In a snapshot, they follow all the older rollout
+/// and drain fields.
 pub(super) fn put_additions(out: &mut Vec<u8>, records: &Records) {
     for rollout in records.rollouts.values() {
         put_number(out, rollout.probe);

@@ -1,4 +1,4 @@
-//! The encoding of a transaction.
+//! Encodes and decodes v2 transactions for the Raft log.
 
 use super::field_codec::{content, put_new, ttl};
 use crate::store::encoding::binary::{
@@ -6,14 +6,14 @@ use crate::store::encoding::binary::{
 };
 use crate::store::transaction::{Comparison, OPERATIONS_MAX, Operation, Test, Transaction};
 
-/// The first byte of a comparison, after its key.
+/// The type tags of a comparison's `Test`. The tag is written after the compared key.
 mod test {
     pub(crate) const VALUE: u8 = 1;
     pub(crate) const INDEX: u8 = 2;
     pub(crate) const EXISTS: u8 = 3;
 }
 
-/// The first byte of an operation.
+/// The type tags that form the first byte of an encoded `Operation`.
 mod kind {
     pub(crate) const GET: u8 = 1;
     pub(crate) const SET: u8 = 2;
@@ -21,7 +21,7 @@ mod kind {
     pub(crate) const DELETE: u8 = 4;
 }
 
-/// Append a transaction.
+/// Appends a transaction's comparisons, followed by its two branches.
 pub(crate) fn put_transaction(out: &mut Vec<u8>, transaction: &Transaction) {
     put_length(out, transaction.compare.len());
     for Comparison { path, test } in &transaction.compare {
@@ -66,7 +66,7 @@ fn put_operation(out: &mut Vec<u8>, operation: &Operation) {
     }
 }
 
-/// Decode a transaction.
+/// Decodes a transaction written by `put_transaction`.
 pub(crate) fn transaction(reader: &mut Reader<'_>) -> Result<Transaction, Malformed> {
     Ok(Transaction {
         compare: list(reader, comparison)?,

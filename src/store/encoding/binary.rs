@@ -1,20 +1,22 @@
-//! The primitives of both binary formats: numbers with seven bits per byte, lowest bits first, with the top bit
-//! set in all bytes but the last; bytes and strings with their length in front.
+//! Reads and writes the primitive types of log entries and snapshots.
+//!
+//! Numbers are unsigned LEB128 varints: seven bits per byte, lowest bits first, with the top bit
+//! set in all bytes but the last. Byte strings and text are prefixed with their length.
 
 use bytes::Bytes;
 
 use crate::cluster::MemberId;
 use crate::store::Path;
 
-/// A decoding error.
+/// A decoding error, with a description of what is wrong with the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub(crate) &'static str);
 
-/// The bytes end too early.
+/// The error for truncated input.
 pub(crate) const SHORT: Malformed = Malformed("truncated");
 
-/// Append a number.
+/// Appends a number as an unsigned LEB128 varint.
 pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     loop {
         let [low, ..] = number.to_le_bytes();
@@ -27,36 +29,36 @@ pub(crate) fn put_number(out: &mut Vec<u8>, mut number: u64) {
     }
 }
 
-/// Append a length.
+/// Appends a length or an item count as a varint.
 pub(crate) fn put_length(out: &mut Vec<u8>, length: usize) {
     put_number(out, length as u64);
 }
 
-/// Append bytes, with their length in front.
+/// Appends a length-prefixed byte string.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_length(out, bytes.len());
     out.extend_from_slice(bytes);
 }
 
-/// Append a key.
+/// Appends a v2 key as a length-prefixed string.
 pub(crate) fn put_path(out: &mut Vec<u8>, path: &Path) {
     put_bytes(out, path.text().as_bytes());
 }
 
-/// Append a member's id.
+/// Appends a member id as a little-endian `u64`.
 pub(crate) fn put_member_id(out: &mut Vec<u8>, id: MemberId) {
     out.extend_from_slice(&id.get().to_le_bytes());
 }
 
-/// Reads what the `put_` functions wrote.
+/// A cursor over a byte slice, which decodes what the `put_*` functions wrote.
 pub(crate) struct Reader<'a> {
     rest: &'a [u8],
-    /// The whole buffer, if values share it.
+    /// The whole input buffer, if decoded values should be slices of it rather than copies.
     shared: Option<&'a Bytes>,
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of these bytes.
+    /// Creates a reader that copies decoded values out of `bytes`.
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self {
             rest: bytes,
@@ -64,7 +66,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A reader whose [values](Reader::value) share these bytes, and keep all of them in memory.
+    /// Creates a zero-copy reader. Each decoded [value](Reader::value) is a slice of `bytes`, and
+    /// keeps the whole buffer in memory.
     pub(crate) fn sharing(bytes: &'a Bytes) -> Self {
         Self {
             rest: bytes,
@@ -72,12 +75,12 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The number of bytes left.
+    /// Returns the number of unread bytes.
     pub(crate) fn left(&self) -> usize {
         self.rest.len()
     }
 
-    /// Check that no bytes are left.
+    /// Fails if any input remains unread.
     pub(crate) fn end(self) -> Result<(), Malformed> {
         if self.rest.is_empty() {
             Ok(())
@@ -86,21 +89,20 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next `count` bytes.
+    /// Reads the next `count` bytes, or fails if fewer remain.
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.rest.split_at_checked(count).ok_or(SHORT)?;
         self.rest = rest;
         Ok(taken)
     }
 
-    /// One byte.
     pub(crate) fn byte(&mut self) -> Result<u8, Malformed> {
         let (&byte, rest) = self.rest.split_first().ok_or(SHORT)?;
         self.rest = rest;
         Ok(byte)
     }
 
-    /// A flag: 0 or 1.
+    /// Reads one byte as a boolean. Fails unless the byte is 0 or 1.
     pub(crate) fn flag(&mut self) -> Result<bool, Malformed> {
         match self.byte()? {
             0 => Ok(false),
@@ -109,19 +111,19 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next `N` bytes.
+    /// Reads the next `N` bytes into an array.
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or(SHORT)?;
         self.rest = rest;
         Ok(*bytes)
     }
 
-    /// Eight bytes, lowest first.
+    /// Reads a fixed-width, little-endian `u64`.
     pub(crate) fn fixed(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// A number, in its shortest form.
+    /// Reads a varint. Fails if it overflows `u64` or uses more bytes than necessary.
     pub(crate) fn number(&mut self) -> Result<u64, Malformed> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
@@ -138,18 +140,20 @@ impl<'a> Reader<'a> {
         Err(Malformed("a number is too large or too long"))
     }
 
-    /// A length or a count. Do not allocate by it before it is checked.
+    /// Reads a length or an item count. The input may be corrupt, so validate the result before
+    /// using it as an allocation size.
     pub(crate) fn length(&mut self) -> Result<usize, Malformed> {
         usize::try_from(self.number()?).map_err(|_| SHORT)
     }
 
-    /// Bytes with their length in front.
+    /// Reads a length-prefixed byte string without copying it.
     pub(crate) fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
         let length = self.length()?;
         self.take(length)
     }
 
-    /// Bytes with their length in front: a copy, unless the reader is [sharing](Reader::sharing).
+    /// Reads a length-prefixed byte string. Copies the bytes unless the reader was created with
+    /// [`sharing`](Reader::sharing).
     pub(crate) fn value(&mut self) -> Result<Bytes, Malformed> {
         let value = self.bytes()?;
         Ok(match self.shared {
@@ -158,12 +162,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// A string with its length in front.
+    /// Reads a length-prefixed UTF-8 string.
     pub(crate) fn text(&mut self) -> Result<&'a str, Malformed> {
         std::str::from_utf8(self.bytes()?).map_err(|_| Malformed("a string is not UTF-8"))
     }
 
-    /// A key, clean and within its limits.
+    /// Reads a v2 key. Fails unless it is a valid path that is already normalized.
     pub(crate) fn path(&mut self) -> Result<Path, Malformed> {
         let text = self.text()?;
         match Path::parse(text) {
@@ -172,7 +176,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A member's id.
+    /// Reads a member id, which must be nonzero.
     pub(crate) fn member_id(&mut self) -> Result<MemberId, Malformed> {
         MemberId::new(self.fixed()?).ok_or(Malformed("a member's id is zero"))
     }

@@ -1,4 +1,4 @@
-//! The first byte of a command's body.
+//! The type tags of commands. Each encoded command starts with one of these bytes.
 
 pub(crate) const SET: u8 = 1;
 pub(crate) const CREATE: u8 = 2;

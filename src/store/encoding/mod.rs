@@ -1,4 +1,5 @@
-//! The primitives that the encodings of commands and images share, for both keyspaces.
+//! The varints, type tags and hash functions that log entries and snapshots are built from, for
+//! both v2 and v3 data.
 
 pub(crate) mod binary;
 pub(crate) mod hash;

@@ -1,4 +1,5 @@
-//! Decodes a store.
+//! Rebuilds a store from its image (the serialized form used in snapshots), and validates the image
+//! along the way.
 
 use std::sync::Arc;
 
@@ -23,22 +24,24 @@ use crate::store::state::counters::COUNTERS;
 use crate::store::tree::node::Node;
 use crate::store::watch::history::{History, HistoryLimits};
 
-/// The largest record, in bytes: a recursive delete of about ten million keys. A longer one is not valid.
+/// Maximum size of one record, in bytes. It is enough for the event of a recursive delete of about
+/// ten million keys.
 const RECORD_BYTES_MAX: usize = 1 << 30;
 
-/// The highest valid index: far from an overflow, and not reachable in practice.
+/// The highest store index that an image may contain. Real clusters never reach it, and it leaves
+/// ample room below integer overflow.
 const INDEX_MAX: u64 = u64::MAX / 2;
 
-/// An error in decoding an image.
+/// The reason why a snapshot image cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ImageError {
-    /// It does not start with the magic.
+    /// The input does not start with the magic bytes of a store image.
     #[error("not an image of a store")]
     Foreign,
-    /// It has this other version.
+    /// The image has a format version that this release does not support.
     #[error("the image of the store has format {0}; this version reads up to format {latest}", latest = ClusterVersion::LATEST)]
     Version(u32),
-    /// It is damaged.
+    /// The image is truncated or contains invalid data.
     #[error("the image of the store is damaged: {0}")]
     Malformed(Malformed),
 }
@@ -49,7 +52,8 @@ impl From<Malformed> for ImageError {
     }
 }
 
-/// Decodes an image from chunks of any size; buffers at most one record.
+/// A streaming decoder for snapshot images. It accepts chunks of any size, and buffers at most one
+/// incomplete record between chunks.
 pub struct Decoder {
     store: Store,
     limits: HistoryLimits,
@@ -57,40 +61,45 @@ pub struct Decoder {
     v3: mvcc::image::Decoder,
     /// Bytes that are not decoded yet.
     pending: Vec<u8>,
-    /// With it, records are checked and counted, and not kept.
+    /// Counters for a verify-only pass. If set, records are validated and counted instead of
+    /// stored.
     tally: Option<NodeTally>,
 }
 
-/// A checker of an image whose memory does not grow with the data. It checks each record, their order and the hash of the v3
-/// state, but not the references between records.
+/// A validator that checks a snapshot image without loading its keys into memory. It checks each
+/// record, the order of the records and the hash of the v3 state. It does not check references
+/// between records.
 pub(crate) struct Inspector(Decoder);
 
-/// The next part of an image.
+/// The decoder's state: the part of the image that it expects next.
 #[derive(Clone, Copy)]
 enum Expected {
     Magic,
     Head,
-    /// This number of receipts, and of requests and nodes after them.
+    /// Receipts, which record used idempotency keys. The fields count the receipts, cached requests
+    /// and nodes still to be read.
     Receipts(usize, usize, usize),
-    /// This number of requests with an idempotency key, and of nodes after them.
+    /// Cached requests with an idempotency key. The fields count the requests and nodes still to be
+    /// read.
     Requests(usize, usize),
-    /// This number of nodes.
+    /// Nodes of the v2 tree. The field counts the nodes still to be read.
     Nodes(usize),
     History,
-    /// This number of events (first), all with higher indices than the second value.
+    /// Events of the watch history. The fields are the number of events still to be read, and the
+    /// index that the next event must exceed.
     Events(usize, u64),
     /// The records of the audit log and of the v3 state.
     V3,
     End,
 }
 
-/// Decode a complete image, with as much of its history as `limits` allow.
+/// Decodes a complete snapshot image, keeping as much of its event history as `limits` allow.
 ///
 /// # Errors
 ///
-/// - [`ImageError::Foreign`]: it does not start with the magic.
-/// - [`ImageError::Version`]: it has another version.
-/// - [`ImageError::Malformed`]: it is not the result of [`encode`](super::encode()).
+/// - [`ImageError::Foreign`]: the input does not start with the magic bytes.
+/// - [`ImageError::Version`]: this release does not support the image's format version.
+/// - [`ImageError::Malformed`]: the input is not the result of [`encode`](super::encode()).
 pub fn decode(image: &[u8], limits: HistoryLimits) -> Result<Store, ImageError> {
     let mut decoder = Decoder::new(limits);
     let rest = decoder.read(image)?;
@@ -99,7 +108,6 @@ pub fn decode(image: &[u8], limits: HistoryLimits) -> Result<Store, ImageError> 
 }
 
 impl Inspector {
-    /// Creates an inspector.
     pub(crate) fn new() -> Self {
         let mut decoder = Decoder::new(HistoryLimits {
             events: 0,
@@ -110,12 +118,13 @@ impl Inspector {
         Self(decoder)
     }
 
-    /// Checks the next chunk, with the errors of [`Decoder::feed`].
+    /// Validates the next chunk of the image. Returns the same errors as [`Decoder::feed`].
     pub(crate) fn feed(&mut self, chunk: &[u8]) -> Result<(), ImageError> {
         self.0.feed(chunk)
     }
 
-    /// Returns the outline of the store, with the errors of [`Decoder::finish`].
+    /// Returns a summary of the inspected store. Like [`Decoder::finish`], fails if the image is
+    /// truncated or has trailing bytes.
     pub(crate) fn finish(mut self) -> Result<Outline, ImageError> {
         let nodes = self.0.tally.take().unwrap_or_default();
         let v3 = self.0.v3.tally.take().unwrap_or_default();
@@ -129,7 +138,7 @@ impl Inspector {
 }
 
 impl Decoder {
-    /// A new decoder.
+    /// Creates a decoder that keeps as much of the image's event history as `limits` allow.
     pub fn new(limits: HistoryLimits) -> Self {
         Self {
             store: Store::new(limits),
@@ -141,11 +150,11 @@ impl Decoder {
         }
     }
 
-    /// Decode the next chunk of the image.
+    /// Decodes the next chunk of the image.
     ///
     /// # Errors
     ///
-    /// As [`decode`]; the decoder must be dropped.
+    /// The same errors as [`decode`]. Do not use the decoder again after an error.
     pub fn feed(&mut self, chunk: &[u8]) -> Result<(), ImageError> {
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(chunk);
@@ -155,7 +164,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// The store, after the whole image was decoded.
+    /// Returns the decoded store. Call this after feeding the last chunk.
     ///
     /// # Errors
     ///
@@ -175,7 +184,7 @@ impl Decoder {
         }
     }
 
-    /// Decode all complete records. Returns the remaining bytes.
+    /// Decodes all complete records in `bytes`, and returns the remaining bytes.
     fn read<'a>(&mut self, mut bytes: &'a [u8]) -> Result<&'a [u8], ImageError> {
         if matches!(self.next, Expected::Magic) {
             let Some((version, rest)) = preamble(bytes)? else {
@@ -257,7 +266,8 @@ impl Decoder {
                 if index <= above || index > self.store.index {
                     return Err(Malformed("the history is out of order"));
                 }
-                // As in the store that was encoded, the event of a current value shares it with the tree.
+                // If the tree holds the same value as the event, share one allocation between them
+                // to save memory, as the original store did.
                 if let Some(node) = self.store.tree.get(&event.node.path)
                     && node.value == event.node.value
                 {
@@ -293,7 +303,8 @@ impl Decoder {
         }
     }
 
-    /// Decode the head. Returns the number of requests with an idempotency key, and of nodes.
+    /// Decodes the header record. Returns how many cached requests and how many tree nodes the
+    /// image contains.
     fn head(&mut self, reader: &mut Reader<'_>) -> Result<(usize, usize), Malformed> {
         let store = &mut self.store;
         store.index = reader.number()?;
@@ -399,7 +410,8 @@ pub(crate) fn version_of(bytes: &[u8]) -> Option<ClusterVersion> {
     preamble(bytes).ok()?.map(|(version, _)| version)
 }
 
-/// Checks the magic. Returns the version and the bytes after it; `None` if they are incomplete.
+/// Checks the magic bytes, and returns the image's cluster version and the remaining input. Returns
+/// `None` if more input is needed.
 fn preamble(bytes: &[u8]) -> Result<Option<(ClusterVersion, &[u8])>, ImageError> {
     let seen = bytes.len().min(MAGIC.len());
     if bytes[..seen] != MAGIC[..seen] {

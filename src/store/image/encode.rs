@@ -1,4 +1,4 @@
-//! Encodes a store.
+//! Serializes a store into a snapshot image, in chunks so that the image can be streamed.
 
 use bytes::Bytes;
 
@@ -19,22 +19,24 @@ use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::{Receipt, Receipts};
 use crate::store::tree::node::Node;
 
-/// The approximate size of a chunk, in bytes; a large value at its end makes it larger.
+/// Target size of an output chunk, in bytes. Records are never split, so a chunk's last record can
+/// take it over this size.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
-/// The records of an image.
+/// One length-prefixed record of a snapshot image.
 enum Record<'a> {
-    /// Everything except keys and events.
+    /// The header, with cluster-wide state such as the index, clock, members and access rules.
     Head(&'a Store),
-    /// The receipt of an idempotency key.
+    /// The record that an idempotency key was used.
     Receipt(&'a Receipt),
-    /// A request with an idempotency key.
+    /// A request with an idempotency key, and its cached response.
     Request(&'a AnsweredRequest),
-    /// A key.
+    /// A file or directory of the v2 tree.
     Node(&'a Path, &'a Node),
-    /// The counters of writes, and the head of the history.
+    /// The write counters, the index of the last dropped event, and the number of events that
+    /// follow.
     History(&'a Store),
-    /// An event.
+    /// An event of the v2 watch history.
     Event(&'a Event),
     /// An encoded part of the audit log.
     Audit(Bytes),
@@ -42,9 +44,9 @@ enum Record<'a> {
     V3(mvcc::image::Record<'a>),
 }
 
-/// Encode a store, in chunks of about [`CHUNK_BYTES`]. Equal stores have equal images.
+/// Encodes a store in chunks of about [`CHUNK_BYTES`]. Equal stores produce identical bytes.
 ///
-/// Use a clone of the store, outside its lock.
+/// Pass a clone of the store, so that the store's lock is not held while encoding.
 pub fn encode(store: &Store) -> impl Iterator<Item = Bytes> + Send {
     let v3 = store.has_v3().then(|| store.v3.records().map(Record::V3));
     let mut records = replicated(store)
@@ -71,21 +73,22 @@ pub fn encode(store: &Store) -> impl Iterator<Item = Bytes> + Send {
     })
 }
 
-/// Encode everything except keys, answered requests and events.
+/// Encodes only the image's header record, as input for the store's hash.
 pub(super) fn encode_head(store: &Store) -> Vec<u8> {
     let mut out = Vec::new();
     put_head(&mut out, store);
     out
 }
 
-/// Encode an answered request.
+/// Encodes a request with its cached response, as input for the store's hash.
 pub(super) fn encode_request(request: &AnsweredRequest) -> Vec<u8> {
     let mut out = Vec::new();
     put_request(&mut out, request);
     out
 }
 
-/// The records of the replicated state.
+/// Returns the records of the header, the idempotency cache and the v2 tree, which are identical on
+/// all members.
 fn replicated(store: &Store) -> impl Iterator<Item = Record<'_>> + Send {
     let nodes = store.tree.nodes().iter();
     let requests = store.idempotency.requests().map(Record::Request);
@@ -97,14 +100,15 @@ fn replicated(store: &Store) -> impl Iterator<Item = Record<'_>> + Send {
         .chain(nodes)
 }
 
-/// The records of the history, whose limits may differ between members.
+/// Returns the records of the event history. They can differ between members, because each member
+/// sets its own history limits.
 fn history(store: &Store) -> impl Iterator<Item = Record<'_>> + Send {
     let events = store.history.events().map(|event| Record::Event(event));
     std::iter::once(Record::History(store)).chain(events)
 }
 
 impl Record<'_> {
-    /// Append the record.
+    /// Appends the encoded record to `out`, without a length prefix.
     fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Head(store) => put_head(out, store),

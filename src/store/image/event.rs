@@ -1,11 +1,11 @@
-//! Events, in an image.
+//! Encodes and decodes v2 events for snapshots.
 
 use super::super::{Action, ClusterTime, Event, NodeView, Path};
 use crate::store::encoding::binary::{
     Malformed, Reader, put_bytes, put_length, put_number, put_path,
 };
 
-/// Append an event.
+/// Appends an event: its action, its key, the new and previous node, and any removed descendants.
 pub(super) fn put_event(out: &mut Vec<u8>, event: &Event) {
     out.push(match event.action {
         Action::Get => 0,
@@ -29,7 +29,8 @@ pub(super) fn put_event(out: &mut Vec<u8>, event: &Event) {
     }
 }
 
-/// Append a view without its key, which is the same for both views of an event.
+/// Appends a node without its path. An event's `node` and `prev_node` have the same path, so
+/// `put_event` writes it only once.
 fn put_view(out: &mut Vec<u8>, view: &NodeView) {
     put_content(out, view.value.as_deref(), view.deadline);
     out.push(u8::from(view.directory));
@@ -38,7 +39,8 @@ fn put_view(out: &mut Vec<u8>, view: &NodeView) {
     put_number(out, view.modified);
 }
 
-/// Append a value and a deadline.
+/// Appends a node's optional value and deadline, after a byte of flags that tells which are
+/// present.
 pub(super) fn put_content(out: &mut Vec<u8>, value: Option<&[u8]>, deadline: Option<ClusterTime>) {
     out.push(u8::from(value.is_some()) | u8::from(deadline.is_some()) << 1);
     if let Some(value) = value {
@@ -49,7 +51,7 @@ pub(super) fn put_content(out: &mut Vec<u8>, value: Option<&[u8]>, deadline: Opt
     }
 }
 
-/// Decode an event.
+/// Decodes an event written by `put_event`.
 pub(super) fn event(reader: &mut Reader<'_>) -> Result<Event, Malformed> {
     let action = match reader.byte()? {
         0 => Action::Get,
@@ -95,10 +97,10 @@ fn view(reader: &mut Reader<'_>, path: &Path) -> Result<NodeView, Malformed> {
     })
 }
 
-/// A value and a deadline.
+/// A node's optional value and expiry deadline.
 type Content<'a> = (Option<&'a [u8]>, Option<ClusterTime>);
 
-/// Decode a value and a deadline.
+/// Decodes the optional value and deadline written by `put_content`.
 pub(super) fn content<'a>(reader: &mut Reader<'a>) -> Result<Content<'a>, Malformed> {
     let flags = reader.byte()?;
     if flags > 3 {

@@ -1,4 +1,4 @@
-//! The hash of a store, of what an image has of it.
+//! Hashes the replicated state, so that members can detect when their stores have diverged.
 
 use super::super::Store;
 use super::encode::{encode_head, encode_request};
@@ -6,10 +6,15 @@ use crate::store::encoding::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
 impl Store {
-    /// A hash of the replicated state: tree, index, clock, command ids, members, answered requests, access control,
-    /// alarms, and the v3 state and the audit log once they are used. Equal stores have equal hashes, and different stores have different ones almost surely.
+    /// Returns a hash of the replicated state. Equal stores have equal hashes, and different stores
+    /// almost certainly do not.
     ///
-    /// It is cheap: those of the keys and of the answered requests are kept up to date with each change.
+    /// The hash covers the v2 tree, the idempotency cache and the snapshot header (index, clock,
+    /// command ids, members, access rules, alarms and so on). It also covers the v3 state and the
+    /// audit log once they are in use.
+    ///
+    /// The call is cheap, because the hashes of keys and cached responses are maintained
+    /// incrementally.
     pub fn hash(&self) -> u64 {
         let head = hash::bytes(&encode_head(self));
         let v2 = hash::numbers([head, self.tree.hash(), self.idempotency.hash()]);
@@ -18,7 +23,7 @@ impl Store {
     }
 }
 
-/// The hash of an answered request.
+/// Hashes a request together with its cached response.
 pub(in super::super) fn hash_request(request: &AnsweredRequest) -> u64 {
     hash::bytes(&encode_request(request))
 }

@@ -1,4 +1,5 @@
-//! Requests with an idempotency key, in an image.
+//! Encodes and decodes the idempotency cache, so that retries are still recognized after a snapshot
+//! is loaded.
 
 use std::sync::Arc;
 
@@ -9,12 +10,12 @@ use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, p
 use crate::store::state::idempotency::AnsweredRequest;
 use crate::store::state::receipts::Receipt;
 
-/// The first byte of a response.
+/// The type tags that form the first byte of an encoded response.
 const ERROR: u8 = 0;
 const EVENT: u8 = 1;
 const TRANSACTION: u8 = 2;
 
-/// Append a request with its response.
+/// Appends a request's idempotency key, time and fingerprint, followed by its cached response.
 pub(super) fn put_request(out: &mut Vec<u8>, request: &AnsweredRequest) {
     put_bytes(out, &request.key);
     put_number(out, request.time.as_nanos());
@@ -41,7 +42,7 @@ pub(super) fn put_request(out: &mut Vec<u8>, request: &AnsweredRequest) {
     }
 }
 
-/// Decode a request with its response.
+/// Decodes a request and its cached response, as written by `put_request`.
 pub(super) fn request(reader: &mut Reader<'_>) -> Result<AnsweredRequest, Malformed> {
     Ok(AnsweredRequest {
         key: reader.value()?,
@@ -79,7 +80,7 @@ fn result(reader: &mut Reader<'_>) -> Result<Result<Outcome, Error>, Malformed> 
     })
 }
 
-/// Appends a receipt.
+/// Appends a receipt, which records that an idempotency key was used.
 pub(super) fn put_receipt(out: &mut Vec<u8>, receipt: &Receipt) {
     out.extend(receipt.key.into_iter().flat_map(u64::to_le_bytes));
     put_number(out, receipt.time.as_nanos());
@@ -90,7 +91,7 @@ pub(super) fn put_receipt(out: &mut Vec<u8>, receipt: &Receipt) {
     }
 }
 
-/// Decodes a receipt.
+/// Decodes a receipt written by `put_receipt`.
 pub(super) fn receipt(reader: &mut Reader<'_>) -> Result<Receipt, Malformed> {
     Ok(Receipt {
         key: [reader.fixed()?, reader.fixed()?],

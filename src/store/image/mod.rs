@@ -1,8 +1,15 @@
-//! The encoding of the whole store.
+//! Encodes and decodes images. An image is the serialized form of the whole store, as used in
+//! snapshots.
 //!
-//! An image is a magic, the cluster version, and records, each with its length in front: the head (everything except keys
-//! and events), one record per receipt, cached response and node, the head of the history, one record per event. From
-//! cluster version 3 on, the records of the v3 state follow, and from version 5 on those of the audit log before them.
+//! It starts with magic bytes and the cluster version. Length-prefixed records follow in this
+//! order:
+//!
+//! 1. The header, with cluster-wide state such as the index, members and access rules.
+//! 2. One record per used idempotency key (a receipt), then one per cached response.
+//! 3. One record per node of the v2 tree.
+//! 4. The header of the event history, then one record per event.
+//! 5. The audit log, from cluster version 5 on.
+//! 6. The v3 state, from cluster version 3 on.
 
 mod decode;
 mod encode;
@@ -17,5 +24,5 @@ pub use encode::{CHUNK_BYTES, encode};
 pub(super) use hash::hash_request;
 pub(crate) use outline::Outline;
 
-/// The start of an image.
+/// The magic bytes at the start of every image.
 const MAGIC: &[u8; 8] = b"oxestore";

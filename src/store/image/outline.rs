@@ -1,22 +1,25 @@
-//! The figures of a store that can be computed from its image without keeping the data.
+//! Summarizes a store. The summary can also be computed from a snapshot image, without loading its
+//! keys into memory.
 
 use crate::store::mvcc::Revision;
 use crate::store::{Path, Store, reserved};
 
-/// The position, the members and the counts of a store.
+/// A summary of a store: its v2 index, v3 revision, members, and numbers of keys and leases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     pub(crate) index: u64,
     pub(crate) revision: Revision,
     /// The names of the members, sorted.
     pub(crate) members: Vec<String>,
-    /// The result of [`Store::client_keys`].
+    /// The number of keys and directories that clients wrote, in both keyspaces. See
+    /// [`Store::client_keys`].
     pub(crate) client_keys: usize,
     pub(crate) v3_keys: usize,
     pub(crate) leases: usize,
 }
 
-/// The nodes of an image so far.
+/// A running count of the client keys read from a snapshot image, with the last path for checking
+/// their order.
 #[derive(Default)]
 pub(super) struct NodeTally {
     pub(super) client_keys: usize,
@@ -24,7 +27,7 @@ pub(super) struct NodeTally {
 }
 
 impl Store {
-    /// Returns its outline.
+    /// Returns a summary of the store.
     pub(crate) fn outline(&self) -> Outline {
         let mut members: Vec<_> = self.members().map(|member| member.name.clone()).collect();
         members.sort();
@@ -40,7 +43,8 @@ impl Store {
 }
 
 impl NodeTally {
-    /// Returns whether a node other than the root may follow.
+    /// Returns whether `path` sorts after the previously added path. Returns false if no path has
+    /// been added yet.
     pub(super) fn is_next(&self, path: &Path) -> bool {
         self.last.as_ref().is_some_and(|last| last < path)
     }

@@ -204,8 +204,9 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // Count the keys of the swept revision with a set. Their earlier versions are not in the image, so the
-            // version number does not tell whether a key has been counted.
+            // Use a set to count the keys written at revision `swept`. Compaction has freed their
+            // earlier versions, so `version == 1` cannot identify a key's first appearance in the
+            // image.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

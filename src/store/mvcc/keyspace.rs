@@ -1,4 +1,5 @@
-//! The versions of keys, the changes by revision, and compaction.
+//! Stores the current and past versions of v3 keys, indexes changes by revision for watches, and
+//! frees old versions after a compaction.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Leases: their deadlines on the cluster's clock, and their keys.
+//! Tracks v3 leases: when each expires on the cluster's clock, and which keys are attached to it.
 
 use std::time::Duration;
 

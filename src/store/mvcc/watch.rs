@@ -224,8 +224,9 @@ impl WatchStream {
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
 
-        // Read freed changes from a snapshot that was retained before the compaction. Do so for the swept revision too: its
-        // changes are still in `synced`, but the previous versions that `prev_kv` needs are not.
+        // If compaction has freed the changes at `cursor`, read them from a snapshot taken
+        // beforehand. Do so at `cursor == swept` too: `synced` still has those changes, but not the
+        // previous versions that `prev_kv` needs.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {

@@ -18,8 +18,8 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// Number of key-in-range tests that each watch and each change adds to the budget for matching a batch of changes. Once the
-/// budget is spent, the remaining changes are sorted and binary-searched instead.
+/// The budget of key-in-range tests for matching a batch of changes, per watch and per change. Once
+/// the budget is spent, the remaining changes are sorted and binary-searched instead.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.

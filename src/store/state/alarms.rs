@@ -1,4 +1,5 @@
-//! Alarms: replicated faults of members, which can stop writes that need space.
+//! Tracks alarms: faults such as a full disk that a member reports to the cluster. An alarm can
+//! block writes that store new data.
 
 use std::collections::BTreeSet;
 

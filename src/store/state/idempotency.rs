@@ -1,4 +1,6 @@
-//! The state behind idempotency keys: a cache of responses and, from cluster version 2 on, a receipt for each used key.
+//! Caches responses by idempotency key, so that a retried request is not applied twice. From
+//! cluster version 2 on, each used key also gets a receipt: a small record that remains if the
+//! response is evicted.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The content of a node.
+//! Defines what a v2 node can be written as: a file with a value, or a directory.
 
 use std::sync::Arc;
 

@@ -1,24 +1,25 @@
-//! A few bits that show whether an event can match an interest.
+//! Per-event Bloom filters, which let a history scan skip most irrelevant events without comparing
+//! paths.
 
 use crate::store::{Event, Interest, Path};
 
-/// The keys of an event, as two small Bloom filters: a bit may be set by other keys too, but no bit of a key is
-/// missing.
+/// Two 32-bit Bloom filters over the paths that an event affects. They can give false positives,
+/// but no false negatives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EventFilter {
-    /// The bits of its key, and of the keys that were removed with it.
+    /// The Bloom filter of the event's key and of any descendants that were removed with it.
     at: u32,
-    /// The bits of the directories above its key.
+    /// The Bloom filter of the key's ancestor directories, for recursive watches.
     above: u32,
 }
 
 impl EventFilter {
-    /// Build the filter of an event.
+    /// Builds the filters from the event's key, its ancestors and its removed descendants.
     pub(crate) fn from_event(event: &Event) -> Self {
         let mut filter = Self::default();
         let mut hash = SEED;
         for name in event.node.path.names() {
-            // That of a directory above; the first time it is the root.
+            // Add each ancestor directory to the filter, starting with the root.
             filter.above |= bits(hash);
             hash = below(hash, name);
         }
@@ -29,21 +30,23 @@ impl EventFilter {
         filter
     }
 
-    /// The bits that an interest requires.
+    /// Returns the Bloom filter bits of the watched path, to pass to `may_match`.
     pub(crate) fn wanted(interest: &Interest) -> u32 {
         bits(hash_of(&interest.path))
     }
 
-    /// Whether an event with this filter can match an interest that requires these bits.
+    /// Returns whether the event may match a watch. `wanted` holds the Bloom filter bits of the
+    /// watched path.
     pub(crate) fn may_match(self, wanted: u32, recursive: bool) -> bool {
         self.at & wanted == wanted || (recursive && self.above & wanted == wanted)
     }
 }
 
-/// The hash of the root.
+/// The hash of the root path, from which the hashes of all other paths are derived.
 const SEED: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The hash of the key with this name in the directory with this hash: FNV-1a, but of eight bytes at a time.
+/// Derives a child's hash from its name and the hash of its `directory`. Uses FNV-1a, but on eight
+/// bytes at a time.
 fn below(directory: u64, name: &str) -> u64 {
     let step = |hash: u64, word: u64| (hash ^ word).wrapping_mul(0x0000_0100_0000_01b3);
     let (words, rest) = name.as_bytes().as_chunks();
@@ -58,7 +61,7 @@ fn hash_of(path: &Path) -> u64 {
     path.names().fold(SEED, below)
 }
 
-/// Two of the 32 bits.
+/// Maps a path's hash to its two Bloom filter bits, which may coincide.
 fn bits(hash: u64) -> u32 {
     let mixed = hash.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     1 << (mixed >> 59) | 1 << ((mixed >> 54) & 31)

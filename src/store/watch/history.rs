@@ -1,4 +1,4 @@
-//! The latest events, for watchers that start at a past index.
+//! Keeps the most recent v2 events, so that a watch can start at a past index.
 
 use std::sync::Arc;
 
@@ -7,26 +7,29 @@ use imbl::Vector;
 use super::event_filter::EventFilter;
 use crate::store::{Code, Error, Event, Interest};
 
-/// Number of events that one call of [`Store::history_since`](crate::store::Store::history_since) examines; after that it
+/// Maximum number of events that one call of
+/// [`Store::history_since`](crate::store::Store::history_since) examines. At this limit, the call
 /// returns the index to continue from.
 pub const SCAN_MAX: usize = 2_000;
 
-/// The size of an event besides its keys and values, in bytes.
+/// The fixed overhead of an event in bytes, counted in addition to its keys and values.
 const EVENT_BYTES: usize = 256;
 
-/// The size of a key that was removed with a directory, besides its text, in bytes.
+/// The fixed overhead of each key in `Event::removed` in bytes, counted in addition to the key's
+/// length.
 const REMOVED_BYTES: usize = 40;
 
-/// The limits of the history. If either is exceeded the oldest events are dropped, even the last one.
+/// The limits of the event history. The oldest events are dropped until both limits are met, even
+/// if that empties the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
-    /// The largest number of events.
+    /// Maximum number of events to keep.
     pub events: usize,
-    /// The largest size, in bytes, computed from the lengths of keys and values.
+    /// Maximum total size of the events in bytes, estimated from the lengths of their keys and
+    /// values.
     pub bytes: usize,
 }
 
-/// 100,000 events, 64 MiB.
 impl Default for HistoryLimits {
     fn default() -> Self {
         Self {
@@ -36,7 +39,7 @@ impl Default for HistoryLimits {
     }
 }
 
-/// A part of the history.
+/// One page of results from a search of the event history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PastEvents {
     /// The matching events, oldest first.
@@ -54,11 +57,11 @@ pub(crate) struct History {
     bytes: usize,
     /// The index of the newest event that was dropped; 0 if none was.
     dropped: u64,
-    /// The number of events that were added since it was created.
+    /// The number of events ever added to this `History`, including those dropped since.
     pub(crate) pushed: u64,
 }
 
-/// An event, with a filter that rejects most events that do not match without examining them.
+/// An event with its Bloom filter, which lets a search skip most non-matching events cheaply.
 #[derive(Clone)]
 struct Slot {
     event: Arc<Event>,
@@ -66,7 +69,8 @@ struct Slot {
 }
 
 impl History {
-    /// An empty history; `dropped` is the index up to which events are missing.
+    /// Creates an empty history. Events up to and including the index `dropped` count as no longer
+    /// available.
     pub(crate) fn new(limits: HistoryLimits, dropped: u64) -> Self {
         Self {
             slots: Vector::new(),
@@ -77,7 +81,7 @@ impl History {
         }
     }
 
-    /// Add the newest event.
+    /// Appends an event, and drops the oldest events while the history exceeds its limits.
     pub(crate) fn push(&mut self, event: Arc<Event>) {
         self.pushed += 1;
         self.bytes += cost(&event);
@@ -92,36 +96,35 @@ impl History {
         }
     }
 
-    /// Its limits.
     pub(crate) fn limits(&self) -> HistoryLimits {
         self.limits
     }
 
-    /// The index up to which events were dropped.
+    /// Returns the index up to which events have been dropped. A watch must start after it.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped
     }
 
-    /// The number of events.
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// The size of the events, in bytes.
+    /// Returns the estimated total size of the events, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// All events, oldest first.
+    /// Returns all events, oldest first.
     pub(crate) fn events(&self) -> impl Iterator<Item = &Arc<Event>> {
         self.slots.iter().map(|slot| &slot.event)
     }
 
-    /// The events that match `interest`, from index `since`, at most `limit`; `index` is the store's.
+    /// Returns up to `limit` events that match `interest`, starting at index `since`. `index` is
+    /// the store index to report in an error.
     ///
     /// # Errors
     ///
-    /// [`Code::EventIndexCleared`]: an event from index `since` may have been dropped.
+    /// [`Code::EventIndexCleared`]: events at or after index `since` may have been dropped.
     pub(crate) fn since(
         &self,
         interest: &Interest,
@@ -162,7 +165,8 @@ impl History {
     }
 }
 
-/// The size of an event in bytes, computed the same way on every member, independent of the allocator.
+/// Estimates the size of an event in bytes. The estimate does not depend on the allocator, so all
+/// members agree on it.
 pub(crate) fn cost(event: &Event) -> usize {
     let value = event.node.value.as_ref().map_or(0, |value| value.len());
     let before = event

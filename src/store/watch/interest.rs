@@ -1,20 +1,24 @@
-//! The events that a watcher waits for.
+//! Decides which events match a v2 watch, and whether the watching client may see them.
 
 use crate::access::{Need, Rules, Subject};
 use crate::store::{Event, Path};
 
-/// The events that a watcher waits for.
+/// The target of a v2 watch: a key, and optionally its descendants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interest {
-    /// The key; it does not have to exist.
+    /// The watched key, which does not have to exist.
     pub path: Path,
     /// Whether events below the key match too.
     pub recursive: bool,
 }
 
 impl Interest {
-    /// Whether an event matches: it is an event of the key; or, if `recursive`, of a key below it that is not
-    /// hidden from there; or it removed the key together with a directory above.
+    /// Returns whether `event` matches this watch, which it does in any of these cases:
+    ///
+    /// - The event changes the watched key.
+    /// - The watch is recursive, and the event changes a descendant. No path component below the
+    ///   watched key may be hidden (start with `_`).
+    /// - The event removes a directory that contained the watched key.
     pub fn matches(&self, event: &Event) -> bool {
         let path = &event.node.path;
         *path == self.path
@@ -22,9 +26,13 @@ impl Interest {
             || event.removed.binary_search(&self.path).is_ok()
     }
 
-    /// Whether `caller` may see an event that matches. The rights for the keys below a directory are enough for an event of
-    /// that directory, unless it replaced a key: then the event has the key's value. A watched key that was removed together
-    /// with a directory above is an event of that directory.
+    /// Returns whether `caller` may see a matching event, which is so in any of these cases:
+    ///
+    /// - The caller may read the event's key.
+    /// - The event is for a directory, and the caller may read the keys below it. This does not
+    ///   apply if the directory replaced a file, because the event would reveal the file's value.
+    /// - The event removes a directory that contained the watched key, and the caller may read the
+    ///   watched key or the keys below it.
     pub(crate) fn is_visible_to<'a>(
         &self,
         caller: impl Into<Subject<'a>>,

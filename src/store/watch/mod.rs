@@ -1,4 +1,5 @@
-//! The event history, and the matching of events to watchers.
+//! Supports v2 watches: keeps a history of recent events, and finds the watchers that match each
+//! new event.
 
 pub(super) mod event_filter;
 pub mod history;

@@ -1,4 +1,5 @@
-//! The live watchers by key, and which of them an event matches.
+//! Indexes the active v2 watchers by key, so that delivering an event does not have to test every
+//! watcher.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
@@ -6,8 +7,10 @@ use std::sync::Arc;
 
 use crate::store::{Event, Interest, Path};
 
-/// The live watchers, by key, each with a `T` by which it is reached. They are not part of the store: each member has its own,
-/// with its own ids. The number is not limited here; the caller limits it.
+/// The active watchers, indexed by key. `T` is the handle through which a watcher is notified.
+///
+/// Watchers and their ids are local to a member, and are not replicated. The caller must limit the
+/// number of watchers.
 #[derive(Debug)]
 pub struct WatcherIndex<T> {
     watchers: BTreeMap<Arc<str>, BTreeMap<u64, Watcher<T>>>,
@@ -31,7 +34,8 @@ impl<T> Default for WatcherIndex<T> {
 }
 
 impl<T> WatcherIndex<T> {
-    /// Add watcher `id` for events from index `since` (0 for any). It replaces a watcher with the same key and id.
+    /// Adds a watcher for events at or after index `since` (0 for all events). Replaces any watcher
+    /// with the same key and `id`.
     pub fn add(&mut self, id: u64, interest: &Interest, since: u64, subscriber: T) {
         let watcher = Watcher {
             recursive: interest.recursive,
@@ -42,29 +46,29 @@ impl<T> WatcherIndex<T> {
         self.count += usize::from(here.or_default().insert(id, watcher).is_none());
     }
 
-    /// Remove watcher `id` of `path`, if there is one.
+    /// Removes the watcher of `path` with this `id`, if it exists.
     pub fn remove(&mut self, id: u64, path: &Path) {
         self.shrink(path.text(), |here| drop(here.remove(&id)));
     }
 
-    /// The number of watchers.
+    /// Returns the number of watchers across all keys.
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are no watchers.
+    /// Returns whether no key is being watched.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Returns the subscribers of all watchers.
+    /// Returns the notification handle of every watcher.
     pub(crate) fn subscribers(&self) -> impl Iterator<Item = &T> {
         let watchers = self.watchers.values().flat_map(BTreeMap::values);
         watchers.map(|watcher| &watcher.subscriber)
     }
 
-    /// Call `ends` once for each watcher that `event` matches, as [`Interest::matches`] defines it. Those for which it returns
-    /// true are removed and returned.
+    /// Calls `ends` once for each watcher that matches `event` (see [`Interest::matches`]). If
+    /// `ends` returns true, the watcher is removed. Returns the handles of the removed watchers.
     pub fn extract_matches(&mut self, event: &Event, mut ends: impl FnMut(&T) -> bool) -> Vec<T> {
         let mut ended = Vec::new();
         if self.is_empty() {
@@ -87,7 +91,8 @@ impl<T> WatcherIndex<T> {
         ended
     }
 
-    /// Let `remove` remove watchers of a key, if it has any.
+    /// Calls `remove` on the watchers of `key`, if there are any. Then updates the count, and drops
+    /// the key's entry if it is empty.
     fn shrink(&mut self, key: &str, remove: impl FnOnce(&mut BTreeMap<u64, Watcher<T>>)) {
         let Some(here) = self.watchers.get_mut(key) else {
             return;
@@ -100,7 +105,7 @@ impl<T> WatcherIndex<T> {
         }
     }
 
-    /// The watched keys that were removed with the event's key.
+    /// Returns the watched keys inside the directory that `event` removed, if any.
     fn find_removed(&self, event: &Event) -> Vec<Path> {
         if event.removed.is_empty() {
             return Vec::new();
@@ -116,8 +121,8 @@ impl<T> WatcherIndex<T> {
     }
 }
 
-/// The directories above a key from which it is not hidden, nearest first: a key that is hidden from one is hidden from all
-/// above it.
+/// Returns the ancestors of `key` whose recursive watchers can see it, nearest first. Stops at a
+/// path component that starts with `_`, because that hides the key from all higher directories.
 fn visible_from(key: &Path) -> impl Iterator<Item = &str> {
     let text = key.prefix();
     text.rmatch_indices('/')

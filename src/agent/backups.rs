@@ -83,7 +83,7 @@ impl BackupStatus {
         }))
     }
 
-    /// Returns the status for the report of this host.
+    /// Converts the backup status to an entry for this host's status report.
     pub(crate) fn to_item(&self) -> Item {
         let (state, level) = if self.failure.is_some() {
             ("failed", Level::Problem)

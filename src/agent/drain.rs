@@ -1,7 +1,8 @@
-//! Tracks whether this host is drained, for announcers and locks.
+//! Tracks whether this host is drained (taken out of service), so that announcers can withdraw
+//! their keys and lock holders can stop their commands.
 //!
-//! Only the local daemon knows the name of the host. While the daemon is down or has no quorum, the other members are asked
-//! for the host's drains by that name.
+//! The state normally comes from the local daemon, which is also the only source of this host's
+//! name. While that daemon is down or has no quorum, the other members are queried by host name.
 
 use std::future::pending;
 use std::pin::pin;
@@ -26,7 +27,7 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 /// The delay after a request that failed, and the shortest time between two checks.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// The longest time for the local daemon to respond, before the other members are asked too.
+/// The time to wait for the local daemon before sending a hedged request to the other members.
 const HEDGE_AFTER: Duration = Duration::from_millis(500);
 
 /// The delay before retrying a server that does not support drains, in case it has been upgraded.
@@ -68,7 +69,7 @@ impl From<&HostDrains> for HostState {
     }
 }
 
-/// An observer of this host's drains.
+/// A watcher that tracks whether this host is drained, and notifies subscribers of changes.
 pub(crate) struct DrainWatch {
     /// The daemon to ask about drains, or `None` if drains do not apply.
     daemon: Option<Daemon>,
@@ -248,8 +249,8 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision of the latest drain change, as reported by a shared TTL renewal. This postpones the next poll,
-    /// so `revision` must not be stale.
+    /// Records the revision of the latest drain change, which the daemon returns with each batched
+    /// TTL renewal. `revision` must be fresh, because this call postpones the next poll for drains.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }

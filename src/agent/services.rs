@@ -1,4 +1,5 @@
-//! The services of this host, as reported by their announcers. Hooks and reboots wait until they are announced again.
+//! Lists this host's services from their announcers' statuses, so that hooks and reboots can wait
+//! for the services to come back after a disruption.
 
 use std::io;
 use std::time::Duration;
@@ -116,7 +117,8 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
         let report = read_own_report(client).await;
         let is_restarting = match &report {
             Ok(report) => is_incomplete(report, Timestamp::now()),
-            // Retry only if the socket file exists, because the units configure its path even on hosts without a daemon.
+            // Retry only if the socket file exists. A configured socket path is not enough, because
+            // the systemd units set it even on hosts without a daemon.
             Err(error) => {
                 error.kind() == io::ErrorKind::NotConnected
                     && client.local_daemon().existing_socket().is_some()

@@ -197,8 +197,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // Leave the daemon's renewal batch, so that the next renewal reads the key. The next watch starts from
-            // that read.
+            // Stop renewing the key through the daemon's batch, so that the next renewal reads the
+            // key. That read provides the index from which to restart the watch.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -322,7 +322,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             // Drop the watch, because the key may have been lost in a restore, which also invalidates the watch's index.
             self.removal = None;
             self.check_drain(keyspace).await?;
-            // Check the leases again, because a hook may have begun to withhold the service during the requests above.
+            // Check again whether a hook is withholding the service. A hook may have started a
+            // change while the requests above were in flight.
             if self.parts.leases.find_hook(self.may_be_listed).is_some() {
                 return Err(AnnounceFailure::KeptOut);
             }

@@ -1,4 +1,5 @@
-//! One run of the health check.
+//! Runs a service's health check command once, with a timeout, and captures its last output lines
+//! to explain a failure.
 
 use std::io::{self, Write};
 use std::process::Stdio;

@@ -2,12 +2,13 @@
 //!
 //! The key belongs to the announcer that wrote it last. The other one neither renews nor removes it.
 
-/// The minimum amount by which a restore is assumed to advance the store's index or revision.
+/// The minimum amount by which a restore from backup is assumed to advance the v2 index or the v3
+/// revision. A restore derives both from the clock, and this value corresponds to one second of
+/// revisions, which grow more slowly than the index.
 ///
-/// A restore derives both counters from the clock, and this is one second's worth of the slower counter.
-///
-/// After a restore, a key whose index is at least this far behind the store's is assumed to come from the backup. In a busy
-/// cluster, that can also match the key of a running announcer, which then loses its key and rewrites it at once.
+/// After a restore, a key that lags the store's index by this much is assumed to come from the
+/// backup. In a busy cluster, a running announcer's key can be misjudged that way. That announcer
+/// then loses its key and rewrites it at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state of the key in the cluster.
@@ -38,10 +39,11 @@ impl Sighting {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether the key only seems to belong to another announcer, because a backup was restored after `earlier`.
+    /// Returns whether a backup restored since `earlier` has brought back an old version of the
+    /// key. Such a version looks like another announcer's write, but has no owner.
     ///
-    /// Returns false if the write was already seen in `earlier`, or was made after the restore. Its announcer may be
-    /// running.
+    /// Returns false for a write that `earlier` already saw, or that was made after the restore,
+    /// because the announcer that made it may still be running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
         // Recognize a write from the backup by how far it lags behind the current index. Do not compare it with
         // `earlier.index`, which may come from an empty cluster.
@@ -100,7 +102,8 @@ impl Claim {
         }
     }
 
-    /// Ends the claim, and returns the action that withdraws the key.
+    /// Gives up ownership of the key. Returns `Remove`, unless the key is already gone or belongs
+    /// to another writer.
     pub(crate) fn give_up(&mut self, found: Found) -> Option<Action> {
         self.is_made = false;
         match found {

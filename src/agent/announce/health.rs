@@ -1,4 +1,5 @@
-//! The health of a service, from the results of its checks.
+//! Turns a series of check results into a service's health, using thresholds for consecutive
+//! failures and successes.
 
 use std::fmt;
 use std::time::Duration;

@@ -30,7 +30,8 @@ pub(super) enum AnnounceFailure {
     Unavailable(String),
     /// The cluster rejected the request, and a retry will not help. v2 errors are converted to the v3 type.
     Refused(v3::Error),
-    /// The key was not written, since the host is drained or a hook withholds the service.
+    /// The key was deliberately not written, because the host is drained or a hook is keeping the
+    /// service withdrawn during a change.
     KeptOut,
 }
 

@@ -1,4 +1,5 @@
-//! An announcer's view of the leases in [`super::withhold`].
+//! Watches the lease files with which a hook tells announcers to keep a service withdrawn during a
+//! change. [`super::withhold`] writes those files.
 
 use std::future::pending;
 use std::io::{self, ErrorKind};
@@ -28,7 +29,8 @@ pub(super) struct LeaseWatch<'a> {
 
 impl<'a> LeaseWatch<'a> {
     pub(super) fn new(directory: Option<PathBuf>, entry: Entry<'a>, unit: Option<&'a str>) -> Self {
-        // Read the descriptor as a pipe, which tokio can poll without unsafe code.
+        // Wrap the inotify descriptor in tokio's pipe type, so that it can be polled without unsafe
+        // code.
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)
             .ok()
             .and_then(|descriptor| Receiver::from_owned_fd_unchecked(descriptor).ok());

@@ -1,15 +1,18 @@
-//! A key that exists while this process runs and a health check passes.
+//! Announces a service by keeping its key in the cluster for as long as this process runs and the
+//! service's health check passes.
 //!
 //! - `check` runs the health check.
 //! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
 //! - `sharing` renews the key in one batch with the host's other keys.
 //! - `settling` waits until the followers (hooks that read the key) have applied each change.
 //! - `status` reports the announcer's state.
-//! - [`withhold`] lets hooks withdraw a service temporarily, and `lease_watch` observes their leases.
+//! - [`withhold`] lets hooks withdraw a service temporarily, and `lease_watch` observes their
+//!   leases.
 //! - `stop` asks systemd why the process is being stopped.
 //!
-//! The other modules do no I/O: [`settings`] lists the options, `output` keeps the last line of a check, [`health`] turns
-//! check results into the service's health, and `claim` decides whether to write, renew or remove the key.
+//! The other modules do no I/O: [`settings`] lists the options, `output` keeps the last line of a
+//! check, [`health`] turns check results into the service's health, and `claim` decides whether to
+//! write, renew or remove the key.
 
 mod announcer;
 mod check;
@@ -62,7 +65,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// restart the service while load balancers still use it.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A key and its health check.
+/// A service to announce: the key to write, and the health check that must pass.
 pub(crate) struct Service<'a> {
     pub(crate) entry: Entry<'a>,
     pub(crate) check: Option<Check<'a>>,

@@ -1,4 +1,5 @@
-//! The last line of a check's output.
+//! Keeps the last non-blank line of a health check's output, so that the status can show why the
+//! check failed.
 
 use crate::yaml::report::escape_controls;
 
@@ -20,7 +21,7 @@ impl LastLine {
             if matches!(byte, b'\n' | b'\r') {
                 self.has_ended = true;
             } else if byte.is_ascii_whitespace() && (self.has_ended || self.bytes.is_empty()) {
-                // Skip leading whitespace, so that a blank line does not replace the last line with text.
+                // Skip leading whitespace, so that a blank line does not overwrite the stored line.
             } else if std::mem::take(&mut self.has_ended) {
                 self.bytes.clear();
                 self.bytes.push(byte);

@@ -19,11 +19,12 @@ use crate::host::stderr;
 /// The maximum wait for followers to apply an announcement of the key.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum wait for followers during a stop. It prevents a deadlock if a follower's reload is queued behind the stop.
+/// The maximum time that a stopping announcer waits for followers. Without a limit, it would
+/// deadlock if systemd has queued a follower's reload behind the stop job.
 pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The minimum wait after the followers have confirmed a change, capped at the stop delay. A reload command may only signal
-/// the load balancer, which then keeps its old backends for a moment.
+/// The extra wait after the followers have confirmed a change, capped at the stop delay. It is
+/// needed because a reload command may return before the load balancer has switched backends.
 const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
 /// The timeout of one request for the followers' progress. A healthy member responds within a second.
@@ -220,10 +221,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Returns the follower that the status should name as the reason for waiting.
+/// Picks the follower (a hook that reads the key) to show in the "waiting for ..." status.
 ///
-/// A failing follower is returned only when nothing else is pending. A drain, reboot or rollout that is allowed to ignore
-/// the failure can therefore continue as soon as it sees that follower.
+/// Picks a failing follower only when there is nothing else to wait for. Drains, reboots and
+/// rollouts rely on this: if they may ignore failing followers, they continue as soon as the status
+/// names one.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

@@ -1,7 +1,8 @@
-//! Shared renewals, in which the daemon renews the TTLs of its host's announced keys in one batch.
+//! Renews the announced key through the local daemon, which batches the TTL renewals of all
+//! announcers on its host.
 //!
-//! A shared renewal only extends a key that is exactly as this announcer left it. Otherwise the announcer reads the key, and
-//! renews or writes it directly.
+//! Such a shared renewal succeeds only if nobody else has changed the key. If it fails, the
+//! announcer reads the key, and renews or writes it directly.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ pub(super) struct SharedRenewal {
 }
 
 impl SharedRenewal {
-    /// Enables shared renewals after a direct write or renewal at `index`, if the local daemon is an endpoint.
+    /// Switches to batched renewals after the announcer has written or renewed the key at `index`.
+    /// Does nothing unless the local daemon is one of the client's endpoints.
     pub(super) fn begin(&mut self, client: &Client, index: Option<u64>) {
         if !client.local_daemon().endpoints().is_empty() {
             self.index = index;

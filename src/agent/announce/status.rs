@@ -1,4 +1,4 @@
-//! The status of an announcer: in the report of its host, on stderr, and for systemd.
+//! Publishes an announcer's status to the host's status report, to stderr and to systemd.
 
 use std::cell::RefCell;
 

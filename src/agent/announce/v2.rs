@@ -101,7 +101,8 @@ impl<'a> Keyspace<'a> for Key<'a> {
         self.shared_write = None;
 
         if response.status == UNAUTHORIZED {
-            // Assume ownership, because a write-only user cannot check it. Renewals and removals then compare only the value.
+            // This user may write the key but not read it, so assume that the key is ours. With the
+            // index unknown, renewals and removals are conditional only on the value.
             self.modified_index = None;
             return Ok(Found::Own);
         }

@@ -22,7 +22,8 @@ pub(super) struct Key<'a> {
     key: Bytes,
     /// The id of the lease that this announcer attaches to the key, once one is granted.
     lease: Option<i64>,
-    /// The `mod_revision` of the key when it was last read or written.
+    /// The key's `mod_revision` at the last read or write. A removal succeeds only if it still
+    /// matches.
     mod_revision: i64,
     /// The revision of the store at the last read or write.
     revision: i64,

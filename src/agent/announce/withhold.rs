@@ -20,8 +20,9 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The lease directory for the packaged daemon. The socket's directory is unsuitable, because the user etcd owns it and it
-/// is removed when the daemon stops.
+/// The lease directory when the daemon runs as the packaged systemd service. Leases cannot be
+/// stored next to the daemon's socket, because that directory belongs to the `etcd` user and is
+/// removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
@@ -66,9 +67,11 @@ struct LeaseFile {
 }
 
 impl Withholding {
-    /// Withholds the selected services, and replaces any earlier lease of this hook.
+    /// Writes a lease that keeps the selected services from being announced. Replaces any earlier
+    /// lease of this hook.
     ///
-    /// Even an empty selection tells announcers that a rollout turn is running, so they wait longer for the cluster on stop.
+    /// A lease with an empty selection still tells announcers that a change is in progress. If they
+    /// are stopped meanwhile, they wait longer for an unreachable cluster.
     ///
     /// # Errors
     ///

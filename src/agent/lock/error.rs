@@ -1,4 +1,4 @@
-//! The failures of a job under a lock.
+//! The errors that can occur while acquiring a lock or running a command under it.
 
 use std::ffi::OsString;
 use std::io;

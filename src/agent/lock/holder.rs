@@ -1,4 +1,5 @@
-//! The process group that runs while the lock is held.
+//! Runs the lock holder's command in its own process group, and terminates the group if the lock is
+//! lost or the host is drained.
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -22,13 +23,15 @@ use crate::host::stderr;
 /// The polling interval for events that raise no signal: the exit of a grandchild, and `fg` in the shell.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The time that the rest of the group has for cleaning up after SIGINT or SIGQUIT has ended the command.
+/// The time that the command's remaining child processes get to clean up, after SIGINT or SIGQUIT
+/// has killed the command itself.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 
 /// The time for a command to end after SIGTERM when its host is drained. The lock is renewed meanwhile.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(30);
 
-/// A script that kills the process group `$1` if its stdin is closed without a line, that is, if this process dies.
+/// A watchdog script that kills the command's process group (`$1`) if this process dies. The script
+/// detects that as EOF on its stdin. On a normal exit, this process sends it a line first.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
 /// A running command, with all processes of its group.

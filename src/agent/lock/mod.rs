@@ -36,13 +36,14 @@ pub(crate) use tie::{Contender, Turn};
 /// The base of the exit code for a command killed by a signal. As in a shell, the signal number is added.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The time to wait for an in-flight request that creates the queue node when a signal arrives. The node is then removed.
+/// The time to keep waiting for the creation of the queue node after a signal, so that the node can
+/// be removed before exiting.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
 /// The maximum time spent checking whether this host is drained after the lock is granted.
 const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A command and its lock.
+/// A command to run while holding the lock `key`.
 pub(crate) struct Job<'a> {
     pub(crate) client: &'a Arc<Client>,
     pub(crate) key: &'a str,
@@ -161,7 +162,7 @@ pub(crate) fn report(status: &str) {
     }
 }
 
-/// Sets the state of a lock in the report of this host.
+/// Publishes the state of the lock `key` in this host's status report.
 pub(crate) fn publish(publisher: &Publisher, key: &str, state: &str, level: Level) {
     let item = Item::new(key, state, level).with_detail(format!("pid {}", std::process::id()));
     publisher.set(Items {

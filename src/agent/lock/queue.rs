@@ -1,4 +1,4 @@
-//! The node of this process in a lock's queue.
+//! Creates, renews and removes the v2 node that holds this process's place in a lock's queue.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -134,8 +134,8 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Extend the deadline, so that the renewal has time to run. A long wait for a leader while creating the node
-                // may have used up most of the time.
+                // Extend the deadline, so that `renew` does not give up at once. The deadline may
+                // be close if creating the node had to wait for a leader election.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }

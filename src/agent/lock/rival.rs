@@ -53,7 +53,8 @@ pub(crate) struct Rivals {
     name: String,
     polling: Backoff,
     failures: u32,
-    /// Whether a rival was ever seen. From then on, only a successful read ends the wait.
+    /// Whether a rival was ever seen. If so, the command may no longer start with just a warning
+    /// when the other keyspace is unreadable.
     has_seen_any: bool,
     last_line: String,
 }
@@ -73,10 +74,12 @@ impl Rivals {
         }
     }
 
-    /// Reads the rivals linearizably, and returns the next step for `contender`. Sleeps before returning [`Turn::Wait`].
+    /// Reads the other keyspace's queue linearizably, and returns the next step for `contender`.
+    /// Sleeps before returning [`Turn::Wait`].
     ///
-    /// A v3 caller must get a response from its endpoint between two calls. That rules out an outage, so repeated connection
-    /// failures here can be taken to mean that the endpoint serves only gRPC.
+    /// For a v3 lock, repeated connection failures are taken to mean that the endpoint serves only
+    /// gRPC. A v3 caller must therefore rule out an outage, by getting a response from its endpoint
+    /// between calls.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -186,7 +189,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // Report no rivals for etcd 3 without the v2 API. An oxetcd member that merely hides v2 would send an index.
+        // Report no rivals if the server is an etcd 3 without the v2 API. The missing index
+        // distinguishes it from an oxetcd member, which has v2 keys even if this endpoint hides
+        // them.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }

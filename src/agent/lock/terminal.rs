@@ -1,4 +1,5 @@
-//! The controlling terminal, which this process lends to the command's process group.
+//! Makes the command's process group the terminal's foreground group, so that interactive commands
+//! work under a lock.
 
 use std::fs::File;
 use std::io::{IsTerminal, stdin};
@@ -57,9 +58,11 @@ impl Drop for Terminal {
     }
 }
 
-/// Returns whether another process of this shell job may use the terminal. If so, the command gets it only on demand.
+/// Returns whether another process in this shell job may need the terminal. If so, the command is
+/// moved to the foreground only when it tries to use the terminal.
 ///
-/// Such a process is a pager behind a pipe, or a script that started this process with `&` (making stdin `/dev/null`).
+/// Two cases are detected: stdout is a pipe, which may lead to a pager, or stdin is a device such
+/// as `/dev/null`, as when a script starts this process with `&`.
 fn may_be_shared() -> bool {
     let kind = |path| std::fs::metadata(path).map(|metadata| metadata.file_type());
     kind("/dev/stdout").is_ok_and(|kind| kind.is_fifo())

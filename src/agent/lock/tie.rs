@@ -10,7 +10,8 @@
 
 use crate::agent::hook::Api;
 
-/// The marker at the start of a contender's value that introduces the ids of the rivals it has yielded to.
+/// The prefix with which a contender's value lists the rivals that may run first, as in
+/// `after=12,34`.
 const NOTE: &str = "after=";
 
 /// The process at the head of a lock's queue.

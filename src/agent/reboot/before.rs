@@ -1,4 +1,5 @@
-//! The steps before a reboot: wait, take the lock, drain.
+//! Prepares and starts a reboot: waits until it is allowed, takes the reboot lock, drains the host,
+//! and asks systemd to reboot.
 
 use std::time::{Duration, Instant};
 
@@ -23,19 +24,22 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, TurnNews, Verdict};
 
-/// The initial time for which a drained host waits for a failing follower hook before it cancels the reboot attempt.
+/// The initial time to wait for a failing follower before cancelling the reboot attempt. A follower
+/// is a hook that reads this host's service keys, typically for a load balancer.
 ///
-/// The time doubles with each attempt, to limit flapping if the follower fails only while this host is drained.
+/// The time doubles with each attempt, to limit flapping if the follower fails only while this host
+/// is drained.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
 /// The event that the next step waits for.
 enum RebootPause {
     Nothing,
-    /// The end of the described restraint, which is a closed reboot window or an inhibitor.
+    /// Wait for the reboot window to open, or for a systemd inhibitor to end. The string says
+    /// which.
     Restraint(String),
     Lock(Lock),
-    /// A change of this host's position in the reboot queue.
+    /// Wait for this host's position in the reboot queue to change.
     Room(TurnNews),
 }
 
@@ -264,8 +268,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // Leave the cluster's reboot queue if `--max` or locksmith blocks the lock. The queue knows about neither,
-                // so this host would hold up the hosts behind it.
+                // Leave the cluster's reboot queue if the lock is unavailable only because of
+                // `--max` or of holders added by locksmith (which have no name). The queue cannot
+                // see those causes, so staying in it would block the hosts behind this one.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -340,7 +345,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Reset the pending reboot, because any earlier attempt has lost the lock and its services are no longer awaited.
+        // Start a new pending-reboot record. Any earlier attempt no longer holds the lock, so its
+        // list of services to wait for is obsolete.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -402,7 +408,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // Skip this if the host is drained. The cluster has then already granted the reboot, and only its response was lost.
+        // Do not withdraw the request if the host is already drained. The drain shows that the
+        // cluster granted the reboot, even though the response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -506,11 +513,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
 /// Describes a rollout turn on this host that the reboot must wait for, if any.
 ///
-/// Below cluster version 5, any turn of this host delays the reboot. From version 5 on, only a running turn does, so that a
-/// host whose change has failed can reboot.
-///
-/// `will_ask` means that the host has yet to ask the cluster for permission to reboot. From version 5 on, the result is then
-/// `None`, because the cluster itself delays the reboot.
+/// - Below cluster version 5, the reboot waits for any turn that this host holds.
+/// - From version 5 on (`has_rule`), it waits only for a running turn, so that a host whose change
+///   has failed can reboot. If the host is about to ask the cluster for permission to reboot
+///   (`will_ask`), this returns `None`, because the cluster enforces the wait.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_rule && will_ask {
         return None;

@@ -75,7 +75,7 @@ impl Daemon {
         }
     }
 
-    /// Ends the drain of a reboot.
+    /// Ends the drain that was started for a reboot. A drain by an operator stays in effect.
     pub(crate) async fn end_drain(&self) -> Result<(), RebootFailure> {
         Ok(self.client.set_drain(None, Cause::Reboot, None).await?)
     }

@@ -1,4 +1,4 @@
-//! The failures of a reboot.
+//! Defines the errors of `etcdctl reboot`, and classifies them as retryable or fatal.
 
 use nix::sys::signal::Signal;
 

@@ -1,7 +1,8 @@
-//! A reboot under CoreOS's reboot lock.
+//! Reboots this host while holding the cluster-wide reboot lock, which limits how many hosts reboot
+//! at once. The lock is compatible with locksmith, CoreOS's reboot manager.
 //!
-//! `plan` makes the decisions. `before` carries them out up to the reboot, and `after` continues after the boot. `pending`
-//! keeps the state on disk in between.
+//! `plan` makes the decisions. `before` carries them out up to the reboot, and `after` continues
+//! after the boot. `pending` keeps the state on disk in between.
 
 mod after;
 mod before;
@@ -55,7 +56,7 @@ pub(crate) trait RebootSession {
     fn describe(&self, error: RebootError) -> String;
 }
 
-/// The status line, on stderr and for systemd.
+/// A reporter that sends the reboot's status line to stderr and systemd whenever the line changes.
 #[derive(Default)]
 struct Progress {
     last: String,
@@ -78,7 +79,8 @@ impl Progress {
         sleep(POLL_INTERVAL).await;
     }
 
-    /// Prepares the retry of a step, or returns the error that ends the command.
+    /// Handles a failed step. Returns `Ok` when the step should be retried, or the error if it is
+    /// fatal.
     async fn recover(
         &mut self,
         session: &impl RebootSession,

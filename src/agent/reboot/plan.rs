@@ -9,7 +9,8 @@ const VOTERS_MIN: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Holder {
     pub(crate) id: String,
-    /// The host name; none for a holder that locksmith has added.
+    /// The host name, or `None` if the holder is locksmith (CoreOS's reboot manager), which records
+    /// only the machine id.
     pub(crate) name: Option<String>,
     /// Whether the holder is known to be a worker, whose reboot cannot affect the quorum.
     pub(crate) is_worker: bool,
@@ -78,7 +79,8 @@ pub(super) struct Before<'a> {
     /// The voting members, with their health as checked after the lock was read. Empty on a worker.
     pub(super) voters: &'a [Voter],
     pub(super) is_forced: bool,
-    /// Whether the lock is held for an earlier reboot, after which this host has not recovered.
+    /// Whether the lock is left over from an earlier reboot, because this host has not yet
+    /// recovered from that reboot.
     pub(super) is_inherited: bool,
     /// A description of the closed reboot window or systemd inhibitor that delays the reboot.
     pub(super) restraint: Option<&'a str>,

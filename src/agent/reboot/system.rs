@@ -1,4 +1,5 @@
-//! The operating system's part in a reboot: its ids, its package manager, and systemd.
+//! Queries and controls the operating system for a reboot: reads the machine and boot ids, detects
+//! a running package manager, and calls `systemctl`.
 
 use std::fs::{self, File};
 use std::process::{Output, Stdio};
@@ -15,7 +16,7 @@ const PACKAGE_LOCKS: [&str; 3] = [
     "/var/lib/rpm/.rpm.lock",
 ];
 
-/// Reads the id by which locksmith knows this host.
+/// Reads the machine id, which identifies this host in the reboot lock, as it does for locksmith.
 pub(crate) fn read_machine_id() -> Result<String, RebootError> {
     read_id("/etc/machine-id")
 }

@@ -1,4 +1,5 @@
-//! The progress of the drain before a reboot, from the report of this host.
+//! Determines from this host's status report which services and locks must still be withdrawn
+//! before the host can reboot.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use crate::fleet::rollout::to_service_keys;
 /// The maximum wait for a drained host's announcers and locks to withdraw. The shutdown stops any that remain.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// The maximum wait for a follower hook whose confirmation of a withdrawal is optional. It is added to the stop delay.
+/// The time to wait, beyond the stop delay, for a follower (a hook that reads a service's key) to
+/// confirm a withdrawal. Applies only if the confirmation is optional.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The unfinished part of a reboot's drain.
@@ -19,7 +21,8 @@ const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct DrainProgress {
     /// The services and locks that the reboot waits for.
     pub(super) remaining: Vec<String>,
-    /// A failing follower that the reboot waits for.
+    /// A description of a failing hook that blocks the reboot, because it would keep sending
+    /// traffic to this host.
     pub(super) failure: Option<String>,
     /// Warnings about follower hooks that have not confirmed a withdrawal, and that the reboot no longer waits for.
     pub(super) warnings: Vec<String>,

@@ -1,4 +1,4 @@
-//! The status of a hook that verifies its changes.
+//! Formats the state of the rollout state machine for a hook's status line.
 
 use std::fmt;
 

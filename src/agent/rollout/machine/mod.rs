@@ -17,7 +17,8 @@ use crate::fleet::rollout::{
     HookFacts, ListedBlocker, Obstacle, Phase, Request, RolloutStep, TurnNews, View,
 };
 
-/// The maximum wait for a host that has precedence in the rollout, in case that host is down.
+/// The maximum wait for another host that should take its turn first. The wait is limited because
+/// that host may be down.
 pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 
 /// The interval for resending the last request, in case a restore has lost it or a watch has missed an update.
@@ -119,8 +120,8 @@ pub(crate) struct Machine {
     save_error: Option<String>,
     /// The progress to restore if the pending change is cancelled before it is applied.
     before: Option<Progress>,
-    /// The version of the keys that was last applied successfully, kept until it is reported to the cluster.
-    /// That report releases the turn, even if the keys have changed again.
+    /// The last successfully applied version of the keys, until it is reported to the cluster. It
+    /// must be reported even if the keys have changed again, because the report releases the turn.
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
@@ -223,7 +224,8 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Drops the target because the hook is on hold. In a rollout, a healthy host then reports an empty view.
+    /// Discards the target while the hook is on hold. In a rollout, the host then reports that it
+    /// has applied no keys, unless it has an unfinished change.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
@@ -261,8 +263,9 @@ impl Machine {
         }
     }
 
-    /// Rolls back a change that a crash has interrupted, if the keys cannot be read. The change itself may have disconnected
-    /// the host from the cluster. It is retried later.
+    /// Schedules the rollback of a change that a crash interrupted, if the keys cannot be read now.
+    /// This recovers from a change that has disconnected the host from the cluster. The change is
+    /// retried later.
     ///
     /// Does nothing if the hook sets `rollout`, because an operator may have released the turn.
     pub(crate) fn undo_interrupted(&mut self) {
@@ -305,7 +308,7 @@ impl Machine {
         self.applying.next_delay()
     }
 
-    /// Returns what the caller must do next. If nothing is due at `now`, that is to wait.
+    /// Returns the caller's next action, or `Wait` if nothing is due at `now`.
     pub(crate) fn next(&mut self, now: Instant) -> Action {
         let mut wake = None;
         let action = self.decide(now, &mut wake);
@@ -319,8 +322,9 @@ impl Machine {
         }
 
         let is_broken = matches!(self.progress, Progress::Failed { .. });
-        // Do nothing else until the progress is saved. There are two exceptions, because the disk may be full. A host whose
-        // change has failed must still report and roll back. A host that cannot begin a change must release its turn.
+        // Wait until the progress is saved. A full disk could block that indefinitely, so continue
+        // in two cases: to report and roll back a failed change, and to release the turn for a
+        // change that cannot begin.
         if !is_saved && !is_broken && self.inability.is_none() {
             return None;
         }
@@ -402,8 +406,9 @@ impl Machine {
             return;
         };
 
-        // When retrying a hook that has never succeeded, keep `can_roll_back` from the previous attempt. That attempt
-        // may have stopped the service, so `target` no longer shows that there was a working state to restore.
+        // When retrying a hook that has never succeeded, allow a rollback if the previous attempt
+        // did. `target.can_roll_back` is unreliable here, because the failed attempt may have
+        // stopped a service that was working before.
         let was_live = self.is_novice()
             && self
                 .progress
@@ -424,7 +429,8 @@ impl Machine {
         self.is_retry_ordered = false;
     }
 
-    /// Undoes [`Machine::begin`], unless the change has run.
+    /// Restores the progress from before [`Machine::begin`], if the change has not been applied
+    /// yet.
     fn cancel(&mut self) {
         if let Some(before) = self.before.take() {
             self.progress = before;
@@ -474,7 +480,8 @@ impl Machine {
             }
             Outcome::Superseded => return,
             Outcome::Postponed(reason) => {
-                // Report the postponement only if no earlier change is unfinished, because the report releases the turn.
+                // Setting `inability` triggers a report that releases the turn. Skip it if an
+                // earlier change is unfinished, because that change still needs the turn.
                 if before.unfinished().is_none() {
                     self.inability = Some(reason);
                 }

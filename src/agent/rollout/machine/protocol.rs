@@ -9,8 +9,8 @@ use crate::fleet::rollout::{
     Response, RolloutStep, TurnNews, Verdict, View,
 };
 
-/// The interval between requests for a turn when no watch would signal it. It can be short, because a refusal writes
-/// nothing.
+/// The polling interval for a turn, used when no watch event would announce that the turn is
+/// available. It can be short, because a refused request causes no write.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before the next request after a halt or an error.
@@ -161,8 +161,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // A hook that has never succeeded releases its turn when it fails. So request a new turn for its retry, instead of
-        // resuming the old turn as `Unfinished`.
+        // When retrying a hook that has never succeeded, request a new turn instead of resuming the
+        // old turn as `Unfinished`. Such a hook releases its turn when it fails.
         let is_between_tries = self.is_novice() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
         let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
@@ -211,8 +211,9 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // Confirm the latest probe only if this request describes the current target. A report about an older version of the
-        // keys does not show that the host has seen the current keys.
+        // `confirmed` tells the cluster that this host has reread its keys on request. Update it
+        // only if `step` is about the current target, because a report about an older version does
+        // not show that the host has seen the current keys.
         let is_about_target = self
             .target
             .as_ref()

@@ -43,7 +43,8 @@ impl Machine {
             }
         };
 
-        // Extend the failure to the target's index if the target renders the same files, because it would fail in the same way.
+        // If the target has the same values and files as the failed version, report the target's
+        // index as failed too, because applying it would fail in the same way.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

@@ -1,4 +1,5 @@
-//! The inputs of a turn: its plan, and what the host observes while it runs.
+//! The inputs of the state machine for one change or rollback: its settings, and periodic
+//! observations of the host.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +17,8 @@ pub(crate) struct TurnPlan {
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
-    /// Whether the services are withheld during the change: the hook sets `services`, and not `withdraw: false`.
+    /// Whether the services are kept from being announced during the change. Requires that the hook
+    /// sets `services` and does not set `withdraw: false`.
     pub(crate) withholds: bool,
     /// Whether root has forced the change, even if it takes services down.
     pub(crate) is_overridden: bool,
@@ -28,7 +30,7 @@ pub(crate) struct TurnPlan {
 #[derive(Clone, Debug)]
 pub(crate) struct AffectedService {
     pub(crate) key: String,
-    /// Whether another instance can take its traffic.
+    /// Whether another instance of the service can take over this instance's traffic.
     pub(crate) is_replaceable: bool,
     /// Whether the turn can withdraw the service. False if its announcer is too old, or an earlier attempt has withdrawn it.
     pub(crate) can_withdraw: bool,
@@ -56,7 +58,8 @@ pub(crate) struct ServiceStatus {
     pub(crate) follower: Option<AwaitedFollower>,
     /// An id that differs for each start of the announcer. Announcers before 0.4.0 have none.
     pub(crate) run: Option<String>,
-    /// The request that has stopped the announcer, if systemd confirms one.
+    /// The kind of deliberate stop, or `None` unless systemd confirms that the announcer was
+    /// stopped on request.
     pub(crate) stop: Option<StopRequest>,
     pub(crate) unit: UnitProgress,
     pub(crate) is_taken_over: bool,

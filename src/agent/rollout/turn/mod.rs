@@ -25,7 +25,8 @@ use crate::fleet::rollout::{ListedBlocker, Response, Verdict, to_service_keys};
 /// The pause between two runs of `verify`, and between two attempts to confirm the turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The shorter pause between runs of `verify` while the services are withheld until it passes.
+/// The pause between runs of `verify` while the services are withheld. It is shorter, because they
+/// get no traffic until `verify` passes.
 const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 
 /// The interval at which the cluster must reconfirm the turn while services are being withdrawn.
@@ -46,13 +47,15 @@ const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 /// The time that an announcer normally takes to notice a started service. It counts towards [`TurnPlan::hold`].
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The time that a missing service gets to come back after [`TurnPlan::hold`], before a newer change may end the wait.
+/// The time to keep waiting for a missing service after [`TurnPlan::hold`] has passed, even if a
+/// newer change is pending.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
 const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 
-/// The next action for the caller. Only `Wait` and `Terminate` are repeated while their condition lasts.
+/// The next action for the caller. `Wait` and `Terminate` may be returned repeatedly. Every other
+/// action is returned once each time it is needed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnAction {
     Wait,
@@ -311,8 +314,9 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Limit how long the timeout can be paused, because the change itself may have broken the network. In `Returning`,
-        // the limit applies only to a hook that withholds no services.
+        // Resume the timeout once it has been paused for `EXTENSION_MAX`, because the change itself
+        // may have caused the outage. Waits for withheld services to be withdrawn or announced
+        // again are exempt from this limit.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -514,7 +518,10 @@ impl Turn {
         }
     }
 
-    /// Evaluates the `Returning` phase. Returns `Ok(None)` to keep waiting, or a success that a final `verify` must confirm.
+    /// Checks whether the services are announced again and the hold time has passed.
+    ///
+    /// Returns `Ok(None)` to keep waiting, and `Err` to end the turn at once. `Ok(Some(_))` is a
+    /// success that a final run of `verify` must still confirm.
     fn judge_return(&self, observed: &Observation) -> Result<Option<TurnEnd>, TurnEnd> {
         if let Some(death) = self.find_death() {
             return Err(death);

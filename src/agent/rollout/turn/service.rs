@@ -13,7 +13,7 @@ const RESTART_GRACE: Duration = Duration::from_secs(7);
 /// The time allowed for an announcer's status to change after the hook's command has sent the announcer a signal.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
-/// The time that another host gets to take over a service that has died and has no other instance.
+/// The time to wait for another host to take over when the only instance of a service has died.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(15);
 
 /// A service, and what has happened to it in this turn.
@@ -25,7 +25,8 @@ pub(super) struct TrackedService {
     runs: BTreeSet<String>,
     /// Whether an announcer has started since the command began.
     has_started: bool,
-    /// The time for which its announcer has been seen running after the command.
+    /// The time for which the service's announcer has been seen running since the hook's command
+    /// ended.
     running_for: Duration,
     stopped_for: Duration,
     /// The time since the service died. A restart does not reset it, so that a crash loop also fails the turn.
@@ -100,19 +101,22 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // The unit has started and exited. Treat that as deliberate only if a newly started announcer reports a stop
-            // request. The previous announcer's request refers to the stop before the unit started.
+            // The unit was started and has exited again. Count that as a crash, unless an announcer
+            // started during this turn reports a requested stop. An older announcer's stop request
+            // is irrelevant, because it predates the unit's start.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // A unit that is stopped after a restart request must have started and exited. It does not show as `Died`,
-            // because systemd forgets the start time after a clean exit.
+            // Count a unit that is stopped after a restart request as dead, because it must have
+            // started and exited. It shows as `Stopped` instead of `Died` because systemd forgets
+            // the start time after a clean exit.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // Only the announcer's exit hints at a crash here, and an announcer can restart independently of its service.
-            // So count the exit only after `verify` has passed.
+            // The unit's state is inconclusive, so infer a crash from an unrequested exit of the
+            // announcer. Do so only after `verify` has passed, because an announcer can also
+            // restart while its service is fine.
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();

@@ -94,7 +94,7 @@ impl Accounts {
             || number.is_some_and(|number| self.groups.values().any(|gid| *gid == number))
     }
 
-    /// Returns whether any users were loaded. With `--validate`, for example, none are.
+    /// Returns whether the host's users were loaded. This is false with `--validate`, for example.
     pub fn are_known(&self) -> bool {
         !self.users.is_empty()
     }

@@ -1,4 +1,4 @@
-//! The command line of `etcd-cloudinit`, and one run of the program.
+//! Parses the command line of `etcd-cloudinit`, then loads, validates and applies the cloud-config.
 
 use std::ffi::OsString;
 use std::io::Write;

@@ -219,8 +219,9 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
     Some(node)
 }
 
-/// Pads `block` so that its lines and columns match its position after line `start` of `outer`.
-/// Returns `None` if it is not written there as a YAML literal block.
+/// Pads the embedded text `block` with newlines and indentation, so that parser positions match its
+/// place in `outer`, where it follows line `start`. Returns `None` if `block` does not appear there
+/// as a YAML literal block.
 fn align(block: &str, outer: &str, start: usize) -> Option<String> {
     let mut indent = outer
         .lines()

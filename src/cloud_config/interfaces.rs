@@ -1,4 +1,5 @@
-//! The addresses of the host's network interfaces.
+//! Lists and ranks the addresses of the host's network interfaces, to detect `$private_ipv4` and
+//! the other address variables.
 
 use std::fs;
 use std::net::IpAddr;
@@ -8,7 +9,8 @@ use nix::ifaddrs::getifaddrs;
 
 use super::addresses::{Kind, is_shared, kind};
 
-/// Name prefixes of network cards, bonds and VLANs. Names are matched because sysfs has no device for them in a container.
+/// Name prefixes of network cards, bonds and VLANs. They identify physical interfaces where sysfs
+/// shows no device, as in a container.
 const PHYSICAL: [&str; 4] = ["eth", "en", "bond", "vlan"];
 
 /// Name prefixes of the interfaces that lead only to the containers and virtual machines of this host.

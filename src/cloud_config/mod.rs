@@ -1,13 +1,18 @@
-//! `etcd-cloudinit`: applies a cloud-config to the host it runs on.
+//! `etcd-cloudinit`: applies a cloud-config (called the "document" here) to the host it runs on.
 //!
-//! A document passes through these steps: [`sources`] loads its bytes, [`form`] detects the text in them,
-//! [`substitute`] replaces the address variables, [`read`] parses YAML nodes, [`document`] reads the sections
-//! as they are written, [`merge`] adds values that the document does not set, [`check`] verifies that
-//! everything can be applied, [`plan`] lists the files and commands, and [`apply`] carries them out. Errors and
-//! warnings go to a [`report`].
+//! A document passes through these steps, which add their errors and warnings to a [`report`]:
 //!
-//! [`prepare()`] runs all steps from the bytes to the plan, without I/O: only [`sources`], [`interfaces`] and `join` read
-//! from the host or the network, and only [`apply`] changes anything.
+//! 1. [`sources`] loads its bytes.
+//! 2. [`form`] decompresses it and detects its format.
+//! 3. [`substitute`] replaces the address variables.
+//! 4. [`read`] parses the YAML.
+//! 5. [`document`] parses the sections.
+//! 6. [`merge`] fills in defaults.
+//! 7. [`check`] verifies that everything can be applied.
+//! 8. [`plan`] lists the files to write and the commands to run.
+//! 9. [`apply`] carries out the plan. No other step changes the host.
+//!
+//! [`prepare()`] runs steps 2 to 8, and does no I/O.
 
 pub mod accounts;
 pub mod addresses;

@@ -34,7 +34,7 @@ pub struct Context {
 /// The result of preparing a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// There is nothing to apply: the document is empty, or for another tool.
+    /// There is nothing to apply, because the document is empty and came without metadata.
     Nothing,
     /// The document was accepted. Holds the files to write and the commands to run.
     Plan(Plan),

@@ -1,5 +1,7 @@
-//! Expands the systemd specifiers `%H` (host name) and `%m` (machine ID) in etcd's addresses. With coreos-cloudinit, systemd
-//! expanded them. Specifiers in the member name are left for the daemon to expand.
+//! Expands the systemd specifiers `%H` (host name) and `%m` (machine ID) in etcd's addresses.
+//!
+//! Documents written for coreos-cloudinit may rely on specifiers, because that tool passed them to
+//! systemd unescaped. Specifiers in the member name are left for the daemon to expand.
 
 use super::node::{Node, Value};
 use super::report::Report;
@@ -53,8 +55,8 @@ pub(super) fn expand(
     }
 }
 
-/// Replaces a member name that contains a specifier with the first name in `initial-cluster`.
-/// `--validate` needs this because its example host is not in that list.
+/// Sets the member's `name` to the first name in `initial-cluster`, if `name` contains a specifier
+/// such as `%H`. `--validate` needs this because its example host is not in that list.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list

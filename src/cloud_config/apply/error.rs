@@ -1,4 +1,4 @@
-//! The errors of applying a plan.
+//! The errors that can occur while changing the host's files, users and units.
 
 use std::io;
 use std::process::ExitStatus;

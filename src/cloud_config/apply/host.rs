@@ -20,7 +20,7 @@ use crate::host::stderr;
 pub enum Mode {
     /// The running host is changed.
     Host,
-    /// Files below another root are changed; commands are printed.
+    /// Files are written below the `--root` directory. Commands are printed instead of run.
     Root,
     /// Nothing is changed; files and commands are printed.
     Dry,
@@ -30,7 +30,7 @@ pub enum Mode {
 pub struct Host<'o> {
     pub(super) root: PathBuf,
     pub(super) mode: Mode,
-    /// Whether the root is that of the running host, whose systemd can be queried.
+    /// Whether `root` is `/`, so that the running systemd can be queried about units.
     is_running: bool,
     out: &'o mut dyn Write,
     /// Errors that do not stop the run.
@@ -116,7 +116,8 @@ impl<'o> Host<'o> {
         let files = target.and_then(|target| disk::read_siblings(&target, paths::HOOK_EXTENSION));
         HostHooks {
             recorded: hook_record::parse(&record),
-            // Treat a missing or unreadable directory as empty, so that no hook file is removed unchecked.
+            // Treat a missing or unreadable directory as empty. No hook file is then removed, which
+            // is the safe choice when the files cannot be checked for local edits.
             files: files.unwrap_or_default(),
         }
     }

@@ -1,6 +1,8 @@
-//! The SSH keys of a user. Nothing below a home directory is trusted: the user may replace any part of it
-//! with a symbolic link to a file of another user. So each component is opened without following links,
-//! checked after it is open, and accessed through its descriptor.
+//! Adds SSH keys to a user's `authorized_keys`.
+//!
+//! Nothing below a home directory is trusted, because the user could plant a symbolic link to
+//! another user's file. Each path component is therefore opened without following links, checked
+//! after it is open, and accessed through its descriptor.
 
 use std::fs::File;
 use std::io::{self, Read};

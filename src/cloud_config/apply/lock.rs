@@ -10,7 +10,8 @@ use nix::fcntl::OFlag;
 
 use crate::host::stderr;
 
-/// The lock file's directory without `--root`. Only root may open the file, so that other users cannot hold the lock.
+/// The directory of the lock file when `--root` is not given. Only root may open the file, so that
+/// other users cannot hold the lock.
 const DIRECTORY: &str = "run/etcd-cloudinit";
 
 /// The lock file used with `--root`. It exists only during a run, so that it does not end up in an image.

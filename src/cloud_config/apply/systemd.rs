@@ -1,4 +1,5 @@
-//! The state of units in systemd, and the record of the commands queued since boot.
+//! Queries the state of systemd units. Also records the unit commands queued since boot, so that a
+//! later run does not repeat them.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -116,7 +116,8 @@ fn find_specifier(text: &str) -> Option<&str> {
     })
 }
 
-/// Returns the name of a service without its suffix, which may be left out as with systemctl.
+/// Validates a service's unit name, and returns it without `.service`. As with systemctl, the
+/// suffix is optional in the input.
 fn check_name(unit: &Located<String>, report: &mut Report) -> Option<String> {
     let text = unit.value.as_str();
     let name = text.strip_suffix(".service");

@@ -1,4 +1,4 @@
-//! A document in which every value has been checked.
+//! Defines the validated form of a cloud-config, which is the input for planning.
 
 use std::collections::BTreeMap;
 

@@ -175,8 +175,8 @@ fn mode(entry: &FileEntry, report: &mut Report) -> Option<u32> {
     }
 }
 
-/// Detects a common mode written in decimal, such as `420` for `0644`, as YAML tools print it. Returns the intended mode,
-/// unless `text` is also a common mode when read as octal.
+/// Returns the intended file mode if `text` looks like a mode that a YAML tool converted to
+/// decimal, such as `420` for `0644`. Returns `None` if `text` is also a common mode in octal.
 fn find_decimal(text: &str) -> Option<u32> {
     const USUAL: [u32; 17] = [
         0o400, 0o440, 0o444, 0o500, 0o550, 0o555, 0o600, 0o640, 0o644, 0o660, 0o664, 0o700, 0o750,

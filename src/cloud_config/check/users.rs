@@ -10,7 +10,8 @@ use crate::cloud_config::report::{Position, Report, quoted};
 pub struct User {
     /// The login name.
     pub name: String,
-    /// Whether the user exists; then only the password is changed.
+    /// Whether the user already exists on the host. If so, the useradd(8) options are ignored, and
+    /// only the password is updated.
     pub exists: bool,
     /// The password hash.
     pub password: Option<String>,

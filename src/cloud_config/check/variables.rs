@@ -142,7 +142,8 @@ fn check_etcd(document: &Document, report: &mut Report) {
         report.warning(name.position, message);
     }
 
-    // Report an empty data directory too: it does not count as unset, because it overrides the unit's default.
+    // Require an absolute data directory. Reject an empty value too, because it would override the
+    // default in `etcd.service`.
     if let Some(directory) = etcd.values.get("ETCD_DATA_DIR")
         && !directory.value.trim().starts_with('/')
     {

@@ -52,7 +52,8 @@ pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, repo
     credentials.insert(name, Located { value, position });
 }
 
-/// Reads `coreos.etcd-roles`. Even a warning rejects the section, because the cluster imports its roles only once.
+/// Reads `coreos.etcd-roles`. Warnings count as errors, because the cluster imports the roles only
+/// once and would not pick up a later correction.
 pub(super) fn read_roles(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
     let mut findings = Report::default();
     let roles = roles::read(entry.value, &mut findings).into_iter();

@@ -253,8 +253,10 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
     }
 }
 
-/// Validates `initial-cluster-state`. The value `existing` forbids creating a new cluster. It is passed to the daemon only
-/// if discovery is used, because the `ETCD_PEERS` list derived from `initial-cluster` already has that effect.
+/// Validates `initial-cluster-state`, whose value `existing` forbids creating a new cluster.
+///
+/// The daemon needs that value only with discovery. Otherwise, the `ETCD_PEERS` list derived from
+/// `initial-cluster` already prevents a new cluster.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {
@@ -281,7 +283,7 @@ fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     }
 }
 
-/// Sets the static member list of `initial-cluster`.
+/// Translates the static member list in `initial-cluster` to `ETCD_PEERS` and related variables.
 fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     let Some((text, position)) = values.get("initial_cluster") else {
         return;

@@ -16,7 +16,8 @@ pub(in crate::cloud_config) enum HooksFrom {
     Absent,
     /// The section, at the given position, lists no prefixes.
     Empty(Position),
-    /// The section lists prefixes. Holds the content of the opt-in file to write.
+    /// The section lists prefixes. Holds the content of the opt-in file, which tells
+    /// `etcd-hooks.service` to load hooks from them.
     OptIn(String),
 }
 

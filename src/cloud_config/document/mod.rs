@@ -44,7 +44,8 @@ pub struct Document {
     pub users: Vec<User>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
-    /// The paths in `write_files`, if that section is left to cloud-init.
+    /// The paths in `write_files`. Set only if `--sections` excludes that section, so that
+    /// cloud-init is expected to write the files.
     pub(super) foreign_files: Vec<Located<String>>,
     /// The daemon's variables, from `coreos.etcd` or translated from `coreos.etcd2`.
     pub etcd: Variables,

@@ -198,8 +198,9 @@ fn find_meant(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // Do not assume a typo if the document also has the path after a colon, as in `LoadCredential=NAME:PATH`.
-    // A drop-in may load the credential from that path on purpose.
+    // Accept a slightly different path if it also appears after a colon, as in
+    // `LoadCredential=NAME:PATH`. A drop-in probably loads the credential from there, so it is no
+    // typo.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

@@ -141,8 +141,8 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // Accept a single member only if it is the founder of the listed cluster, which is the host with the lowest address.
-    // The other hosts then join it, and its data is kept.
+    // A single-member cluster keeps its data only if the other hosts join it. So require this host
+    // to be the founder of the new cluster, which is the listed host with the lowest address.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))

@@ -44,8 +44,8 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
         return Err(Refusal::NoOptions);
     }
 
-    // Refuse invalid options now, because the operator is there to see the error. At boot they are applied anyway,
-    // so that etcd reports them.
+    // Refuse invalid etcd options, because the operator is there to see the error. This is stricter
+    // than a run at boot, which writes invalid options so that etcd reports them.
     let findings = report.findings();
     if findings
         .iter()

@@ -1,6 +1,7 @@
-//! The instances of `etcd-announce@.service` that a document sets up.
+//! Plans one instance of `etcd-announce@.service` for each item of `coreos.announce`.
 //!
-//! Their files are all in `/run`, like etcd's options, so that an address from the previous boot is never announced.
+//! Their files are all in `/run`, like etcd's options, so that an address from the previous boot is
+//! never announced.
 
 use std::collections::BTreeSet;
 

@@ -78,8 +78,8 @@ impl Plan {
         }
     }
 
-    /// Updates the stored copy of the `embedded` document, because cloud-init writes it only once.
-    /// A copy that was edited or removed is left alone.
+    /// Updates the on-disk copy of the cloud-config that is `embedded` in the user-data, because
+    /// cloud-init writes that file only once. A copy that was edited or removed is left alone.
     pub(in crate::cloud_config) fn update_copy(
         &mut self,
         embedded: &str,
@@ -122,11 +122,11 @@ impl Plan {
     }
 }
 
-/// Decides whether to remove the credential `name`. Returns `None` to keep it. Otherwise returns the position in
-/// `coreos.etcd` at which to report the removal.
+/// Decides whether to remove the credential `name`. Returns a position in `coreos.etcd` for any
+/// warning about the removal, or `None` to keep the credential.
 ///
-/// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator may take the secret
-/// out of the user-data after the first boot.
+/// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator
+/// may take the secret out of the user-data after the first boot.
 fn find_drop(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");

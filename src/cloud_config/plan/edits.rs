@@ -1,4 +1,4 @@
-//! Protection of the hook files and templates that were edited on the host.
+//! Keeps a run from silently overwriting hook files and templates that were edited on the host.
 
 use std::collections::BTreeMap;
 use std::path::Path;

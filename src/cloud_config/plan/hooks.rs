@@ -19,9 +19,13 @@ const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change co
 impl Plan {
     /// Writes the document's hooks, and removes the hooks that were deleted from the document.
     ///
-    /// The `HOOK_RECORD` file must stay correct if the run is interrupted. A hook is therefore added to it before the hook's
-    /// file is written, and dropped only after the file is removed. A changed hook keeps its old recorded content until
-    /// its file is replaced, so that the next run does not mistake the old file for a local edit.
+    /// The steps are ordered so that `HOOK_RECORD`, the record of generated hooks, stays correct if
+    /// the run is interrupted:
+    ///
+    /// - A new hook is recorded before its file is written.
+    /// - A deleted hook stays recorded until its file is removed.
+    /// - A changed hook keeps its old recorded content until its file is replaced. Otherwise the
+    ///   next run would mistake the old file for a local edit.
     pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
         let notify = || Notify::Service(String::from(HOOKS_SERVICE));
         let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
@@ -122,7 +126,8 @@ impl Plan {
         self.write(path, text.into_bytes(), Notify::Nothing);
     }
 
-    /// Queues a command for `etcd-hooks.service` and stops the units of removed hooks, except units listed in the document.
+    /// Stops the units of removed hooks, and starts, restarts or stops `etcd-hooks.service` as
+    /// needed. Units listed in `coreos.units` are skipped.
     fn queue_hook_services(&mut self, hooks: &HookChanges) {
         for hook in &hooks.remove {
             let unit = format!("etcd-hook@{}.service", hook.name);

@@ -65,8 +65,11 @@ pub(super) fn plan_with(
     plan
 }
 
-/// Removes all but the last write of each path: otherwise each run would change the file and change it back.
-/// `HOOK_RECORD` is exempt: it is written before and after the hook files, so that an interrupted run leaves none untracked.
+/// Removes all but the last write of each path. Otherwise each run would change the file and change
+/// it back.
+///
+/// `HOOK_RECORD` is deliberately written both before and after the hook files, so that an
+/// interrupted run leaves no hook file unrecorded.
 fn keep_last_writes(plan: &mut Plan) {
     let mut later: BTreeSet<String> = BTreeSet::new();
     let mut kept = Vec::new();

@@ -1,4 +1,4 @@
-//! The user-data that cloud-init was given for this boot.
+//! Loads the cloud-config from the user-data that cloud-init has stored on disk for this boot.
 
 use std::io::Read;
 use std::path::Path;
@@ -76,9 +76,11 @@ fn is_meant_as_document(given: &[u8]) -> bool {
     form::is_cloud_config(text) || has_item(text) || lines.any(|line| line.starts_with(b"coreos:"))
 }
 
-/// Returns whether cloud-init dropped an embedded document in converting `given`, a template or MIME message, to `merged`.
-/// This can happen in two ways: cloud-init skips a part that is not valid YAML, and a later part's `write_files` replaces
-/// that section of earlier parts.
+/// Returns whether the original user-data `given` (a template or MIME message) embeds a
+/// cloud-config that is missing from cloud-init's `merged` output.
+///
+/// That happens if cloud-init skips a part that is not valid YAML, or if a later part's
+/// `write_files` replaces an earlier part's.
 fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
     let unpacked = form::gunzip(given, form::DOCUMENT_BYTES_MAX);
     let text = String::from_utf8_lossy(unpacked.as_deref().unwrap_or(given)).replace('\r', "");

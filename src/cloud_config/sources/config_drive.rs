@@ -1,4 +1,4 @@
-//! A mounted config drive in the format of OpenStack.
+//! Loads the cloud-config and the provider's metadata from a mounted OpenStack config drive.
 
 use std::path::{Path, PathBuf};
 

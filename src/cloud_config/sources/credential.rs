@@ -1,4 +1,5 @@
-//! The document that systemd passes as a credential, which cloud-init may have written from the user-data.
+//! Loads the cloud-config from a systemd credential, or from cloud-init's user-data if the
+//! credential is missing or is only a copy.
 
 use std::path::Path;
 
@@ -12,10 +13,11 @@ use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
 
-/// Loads the document from the systemd credential. Uses cloud-init's user-data instead if the credential is missing, or is
-/// an unedited copy of the document in the user-data.
+/// Loads the document from the systemd credential, or from cloud-init's user-data if the credential
+/// is missing.
 ///
-/// Such a copy is less reliable: the user-data may have changed since, or a typo may have truncated the copy.
+/// The user-data is also preferred if the credential is an unedited copy of the document embedded
+/// in it. Such a copy may be stale, or may have been truncated by a typo.
 ///
 /// # Errors
 ///

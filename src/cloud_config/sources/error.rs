@@ -1,4 +1,4 @@
-//! The errors of loading a document.
+//! The errors that can occur while reading or downloading a cloud-config.
 
 use std::io;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! The addresses in the metadata that cloud-init, a config drive or Afterburn leaves on disk.
+//! Extracts the host's IP addresses from the cloud metadata on disk. The metadata comes from
+//! cloud-init, a config drive or Afterburn (CoreOS's metadata agent).
 
 use std::net::IpAddr;
 use std::path::Path;

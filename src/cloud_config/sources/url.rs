@@ -1,4 +1,5 @@
-//! A document that is fetched from a URL.
+//! Downloads a cloud-config over HTTP or HTTPS, with retries because the network may still be
+//! starting at boot.
 
 use std::time::Duration;
 

@@ -186,7 +186,8 @@ impl KeysParser<'_> {
         if !is_valid_key(&name) {
             return Err(KeysProblem::InvalidKey(name));
         }
-        // Require a leading slash in v2, so that a nested mapping that lost its indentation cannot take over another directory.
+        // Require a leading slash in v2. Otherwise a nested mapping that lost its indentation would
+        // be read as a prefix, and the file would take over an unrelated directory.
         if !name.starts_with('/') && self.file.api != Some(Api::V3) {
             return Err(KeysProblem::RelativePrefix(name));
         }
@@ -297,7 +298,8 @@ impl KeysParser<'_> {
         }
     }
 
-    /// Appends a node as compact JSON. Unlike `serde_json::Value`, it keeps the order of names and the digits of numbers.
+    /// Appends `node` to `json` as compact JSON. Does not convert it to a `serde_json::Value`, in
+    /// order to preserve the order of object keys and the exact digits of numbers.
     fn write_json(&self, key: &str, node: &Node, json: &mut String) -> Result<(), KeysFileError> {
         let to_string = |text: &str| serde_json::Value::from(text).to_string();
         let is_literal = |text: &&str| {

@@ -1,4 +1,5 @@
-//! The permissions of a file that replaces a symbolic link. They give no user more access than the link's target did.
+//! Chooses the permissions of an output file that replaces a symbolic link, so that no user gets
+//! more access than the link's target allowed.
 
 use std::fs::{self, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -21,7 +22,8 @@ const GROUP: u32 = 0o070;
 const OTHERS: u32 = 0o007;
 const SEARCH: u32 = 0o111;
 
-/// Returns a warning if `dest` is a symbolic link, or has further hard links. `mode` is that of the template.
+/// Returns a warning if `dest` is a symbolic link or has other hard links. `mode` is the template's
+/// `mode` setting.
 pub(super) fn warn(dest: &Path, mode: Option<u32>) -> Option<String> {
     let found = dest.symlink_metadata().ok()?;
     if found.is_file() && found.nlink() > 1 {
@@ -78,8 +80,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // The ACL is not copied. With an ACL, the group bits hold its mask, which may grant more than the group had.
-    // So restrict the file to its owner.
+    // Restrict the file to its owner if the target has an ACL, which is not copied here. The
+    // target's group bits then hold the ACL mask, which may grant more than the group had.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }

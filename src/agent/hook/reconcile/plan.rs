@@ -1,4 +1,5 @@
-//! The settings of a state-based hook, with users and paths resolved.
+//! Resolves the users and paths of a state hook into a *plan*: the settings with which the hook
+//! runs on this host.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -34,9 +35,11 @@ pub(crate) struct StatePlan {
     pub(crate) name: String,
     /// The first watched key, which the state file records.
     pub(crate) subject: Subject,
-    /// The key that identifies the rollout: the first watched key of this hook version, or of the previous version.
+    /// The key that identifies the rollout, normally the same as `subject`. A new hook version
+    /// inherits it from a previous version with `rollout`.
     pub(super) rollout_subject: Subject,
-    /// The last successful version of a hook that is defined in a key, if that definition has changed since.
+    /// The plan of the last successful hook version. Set only if the hook is defined in a key, and
+    /// that definition has changed since.
     pub(super) previous: Option<Arc<StatePlan>>,
     /// Whether the hook was started because its defining key changed. All hosts then start the hook simultaneously,
     /// so even its first run needs a rollout turn.
@@ -149,7 +152,8 @@ impl StatePlan {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether service announcers wait until this hook has applied the changes to their keys.
+    /// Returns whether the hook is a *follower*: when a service announcer changes a key that the
+    /// hook watches, the announcer waits for the hook to apply the change.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
@@ -162,7 +166,8 @@ impl StatePlan {
         }
     }
 
-    /// Returns the names in `services` that must exist before a turn, because the hook does not write their units.
+    /// Returns the entries of `services` that must already exist before a turn. Excludes services
+    /// whose unit file this hook writes.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
         let writes_unit = |name: &str| {
             let unit = format!("{}.service", name.trim_end_matches(".service"));
@@ -217,12 +222,12 @@ impl StatePlan {
         keys.any(|key| key.trim_start_matches('/').split('/').next() == Some("services"))
     }
 
-    /// Returns the path of the last good files.
+    /// Returns the path of `NAME.good`, which stores the last good files for a rollback.
     pub(super) fn good_path(&self) -> PathBuf {
         self.state.with_extension("good")
     }
 
-    /// Returns the path of the file by which `hook retry` asks for another try.
+    /// Returns the path of the marker file that `hook retry` creates to request a retry.
     pub(super) fn retry_path(&self) -> PathBuf {
         self.state.with_extension(RETRY)
     }
@@ -298,7 +303,8 @@ impl StatePlan {
         }
     }
 
-    /// Returns the metadata signature of the output files, followed by the hook's source files and the operator's marker files.
+    /// Returns file metadata for detecting changes. The output files come first, followed by the
+    /// hook's source files and the marker files of `hook retry` and `hook accept`.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Resolve symbolic links, because a template is read through them, unlike a `dest`.

@@ -63,7 +63,8 @@ struct Run {
     guard: JoinSet<u8>,
     /// The latest rendering, for the guard to apply.
     targets: watch::Sender<Option<Prepared>>,
-    /// The number of the latest confirmation request that the guard has received from the cluster.
+    /// The number of the cluster's latest request to reread the hook file and keys. The guard
+    /// updates it.
     probe: watch::Sender<u64>,
 }
 
@@ -175,7 +176,8 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Returns the hook's initial follower status, or `None` if announcers do not wait for this hook.
+/// Returns the initial status for the announcers that wait until this hook has applied their
+/// changes. Returns `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     if !plan.is_follower() {
         return None;
@@ -203,7 +205,8 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Do not render during an unguarded hook's command, because the result could be stale by the time the command ends.
+            // Do not render while the command runs, because the result could be stale when the
+            // command ends. Hooks with `verify`, rollback or `rollout` are exempt.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -335,8 +338,9 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Discard the rendering if the hook's stored definition has changed.
-                // A hook on hold still passes the rendering to the guard, which then only restores lost files.
+                // Discard the rendering if the hook's stored definition has changed. The exception
+                // is a hook on hold: its guard needs to learn of the hold, and will only restore
+                // lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
                 if prepared.is_outdated && prepared.hold.is_none() {
@@ -456,7 +460,8 @@ impl Run {
         });
     }
 
-    /// Corrects the hook's confirmed index after a skipped event or a restarted watch.
+    /// Corrects the index that the hook reports as applied, after a skipped event or a restarted
+    /// watch.
     fn correct_confirmation(&mut self, state: &FeedState) {
         // Render again if an event was skipped because a newer listing already included it. An announcer may be waiting
         // for the hook to confirm that event's index, even if the write changed no value.

@@ -81,7 +81,8 @@ impl Schedule {
         });
     }
 
-    /// Schedules an immediate attempt for a confirmation request, unless that would cut a quiet period short.
+    /// Schedules an immediate attempt when the cluster asks the hook to reread its keys. Does
+    /// nothing if a change is already being debounced.
     pub(super) fn mark_probed(&mut self, now: Instant) {
         if self.changed.is_none() {
             self.mark_unknown(now);

@@ -1,8 +1,9 @@
-//! Version changes of a hook that is defined in a key: the running, the stored, and the last successful version may differ.
+//! Handles edits to a hook that is defined in a key. Three versions may then differ: the running
+//! version, the version in the key, and the last successful version.
 //!
-//! The hook reads its defining key together with its other keys, and acts only while the stored definition matches the
-//! running version. Until a new version has succeeded on this host, it stays in the previous version's rollout, and a
-//! rollback runs the previous version's commands.
+//! The hook reads its defining key together with its other keys, and acts only while the stored
+//! definition matches the running version. Until a new version has succeeded on this host, it stays
+//! in the previous version's rollout, and a rollback runs the previous version's commands.
 
 use std::sync::Arc;
 
@@ -49,7 +50,8 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether a hook that cannot watch its defining key must assume that a newer version is stored there.
+    /// Returns whether a newer version of the hook may be stored in its defining key. Applies only
+    /// to a detached hook, which cannot watch that key.
     pub(super) async fn may_be_replaced(&self, client: &Client) -> bool {
         let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
             return false;
@@ -115,7 +117,8 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether the hook has passed with safeguards inherited from its previous version, and must restart without them.
+    /// Returns whether a new hook version has succeeded, and must now restart to drop the `rollout`
+    /// and rollback settings that it inherited from the previous version.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -162,7 +165,8 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // The first version adopts a running service without a restart.
+            // Run only the checks for the hook's first version, so that it takes over a running
+            // service without a restart.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

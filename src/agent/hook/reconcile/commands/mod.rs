@@ -1,7 +1,9 @@
-//! The commands that use a hook outside the hook service.
+//! Implements the `etcdctl` commands that use a hook outside the hook service.
 //!
-//! `once` is `hook write`, and `offline` is `render`. `preview` shows what would change, and `review` checks a change for
-//! `diff` and `apply`.
+//! - `once` writes a hook's files for `hook write`.
+//! - `offline` renders templates without a cluster, for `render`.
+//! - `preview` shows how a hook's files would change.
+//! - `review` checks a key change against the hosts' hooks, for `diff` and `apply`.
 
 pub(crate) mod offline;
 pub(crate) mod once;

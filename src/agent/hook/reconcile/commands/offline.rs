@@ -92,7 +92,8 @@ fn read_from_checkout(path: &Path) -> Result<String, PrepareError> {
         .map_err(|error| PrepareError::Unusable(path.display().to_string(), error))
 }
 
-/// Simulates a v2 listing of `keys`. It omits hidden keys but not their directories, and has one level unless `recursive`.
+/// Simulates a v2 listing of `keys`, which is one level deep unless the subject is `recursive`.
+/// Hidden keys (names that begin with `_`) are omitted, but their parent directories are listed.
 fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
     let root = clean(&subject.key);
     let is_listed = |key: &str| match key.strip_prefix(root.trim_end_matches('/')) {

@@ -1,7 +1,8 @@
-//! Writing the files of a hook once, before their service starts.
+//! Implements `hook write`, which writes a hook's files once, before their service starts.
 //!
-//! Only the holder of the state file's lock writes. If that is the hook service, this module merely waits for the files. It
-//! never waits for the hook's command, which may be restarting the very unit that has called it.
+//! Only the process that holds the state file's lock may write the files. If the hook service holds
+//! the lock, this module just waits for the files. It never waits for the hook's command, because
+//! the command may be restarting the systemd unit that called `hook write`.
 
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
@@ -72,12 +73,13 @@ impl From<ApplyError> for OnceError {
     }
 }
 
-/// Ensures that a hook's files are in place. If that changes a file, the command stays pending for the hook service.
+/// Ensures that a hook's files are in place. If a file changes, the hook's command is marked as
+/// pending, and the hook service runs it later.
 ///
 /// # Errors
 ///
-/// [`OnceError::Blocked`] if the files are still missing at the deadline.
-/// [`OnceError::Failed`] is returned without retrying.
+/// [`OnceError::Blocked`] if the files are still missing at the deadline. [`OnceError::Failed`] is
+/// returned without retrying.
 pub(crate) async fn write_once(
     plan: StatePlan,
     client: &Arc<Client>,
@@ -209,8 +211,8 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // There are no saved files to restore, so render the current keys. Accept the result only if it equals
-    // what the hook last wrote, and that change did not fail.
+    // Render the current keys, because there are no saved files to restore. Install the result only
+    // if it equals what the hook last wrote, and no change is failed or unfinished.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -314,7 +316,7 @@ fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
     }
 }
 
-/// Checks and replaces the files, and records that the command is pending if one has changed.
+/// Checks and replaces the files. If any file changes, marks the hook's command as pending.
 async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceError> {
     for warning in &prepared.warnings {
         attempt.log(&format!("warning: {warning}"));
@@ -356,7 +358,8 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         .filter(|dest| record.files.contains_key(*dest))
         .collect();
     if written.is_empty() {
-        // Check that the temporary files are gone too, because the command becomes pending just before they are renamed.
+        // No file is recorded yet, so rely on the pending command. That flag is saved just before
+        // the temporary files are renamed into place, so also check that they are gone.
         let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
         record.is_command_pending && dests.all(is_replaced)
     } else {

@@ -1,4 +1,4 @@
-//! The changes that a hook would make to its files.
+//! Dry-runs hooks, and shows the changes that they would make to their files as diffs.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::PathBuf;
@@ -36,7 +36,7 @@ pub(crate) struct Preview {
     pub(crate) diff: String,
 }
 
-/// A key and its new value; none for a removal.
+/// A key and its new value. `None` means that the key is removed.
 pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 
 /// A dry run of hooks. Hooks that watch the same keys share one listing.

@@ -156,7 +156,8 @@ impl<'a> Review<'a> {
         is_valid
     }
 
-    /// Compiles a template if it changes. Returns whether it can be rendered.
+    /// Compiles a stored template if the reviewed change modifies it. Returns whether the template
+    /// can be rendered.
     fn check_changed_template(
         &mut self,
         template: &StoredTemplate,
@@ -357,7 +358,8 @@ impl HookKeys {
             .any(|key| message.ends_with(&format!("(key {})", excerpt(key))))
     }
 
-    /// Returns one host for each set of variables, or all hosts if the template reads `host`.
+    /// Selects the hosts to render for: one for each distinct set of `vars` documents, or all hosts
+    /// if the template reads `host`.
     fn select_hosts<'h>(
         &self,
         hook: &'h RenderingHook,
@@ -428,7 +430,7 @@ fn to_hook(inputs: &TemplateInputs, template: &StoredTemplate) -> Option<Hook> {
     parse(&file.to_string()).ok()
 }
 
-/// Returns whether an item of `vars` names this key for some host.
+/// Returns whether `key` matches a `vars` pattern, in which `${host}` stands for any host name.
 fn is_vars_key(pattern: &str, key: &str) -> bool {
     let Some(start) = pattern.find(HOST) else {
         return pattern == key;

@@ -44,13 +44,15 @@ pub(crate) struct TrialTerms {
     pub(crate) hold: Duration,
     /// Whether the commands of other rollouts must not run at the same time.
     pub(crate) is_exclusive: bool,
-    /// The channel of renderings, and the digest of the current rendering. A newer rendering aborts a pending `verify`.
+    /// A receiver for new renderings, and the digest of the current rendering. If a different
+    /// rendering arrives, the hook stops waiting for `verify`.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The conditions under which the cluster granted the turn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change, and may therefore restore the files that passed on the whole rollout.
+    /// Whether this rollback undoes a failed change. If so, it prefers the files that last
+    /// succeeded on all hosts to this host's own last good files.
     pub(crate) undoes_change: bool,
     /// Whether `verify` is known to fail with the last good files, so that it cannot confirm a rollback.
     pub(crate) skips_verify: bool,
@@ -58,7 +60,8 @@ pub(crate) struct TrialTerms {
     pub(crate) confirmation: Option<(Group, Request)>,
 }
 
-/// A running turn.
+/// The runtime state of a turn, in which this host applies one change or rollback and verifies its
+/// services.
 pub(crate) struct Activation {
     pub(crate) turn: Turn,
     terms: TrialTerms,
@@ -66,7 +69,8 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock that keeps other hooks from putting unchecked files in place until the command has ended.
+    /// The lock that stops other hooks of the same service from installing unchecked files. It is
+    /// held until this hook's command has ended.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -105,7 +109,8 @@ impl Activation {
             return;
         }
 
-        // Ignore a rendering that matches the disk, because reverted keys render the files that a rollback is verifying.
+        // Do not count a rendering as newer if it matches the files on disk. This happens when the
+        // keys are reverted during a rollback, and must not abort the rollback's `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -121,7 +126,8 @@ impl Activation {
 }
 
 impl Attempt {
-    /// Begins a turn, and returns when the files may be replaced. A resumed turn skips the withdrawal and the command.
+    /// Begins a turn by withdrawing the services' announcements, and returns once the files may be
+    /// replaced. With `is_resumed`, the turn skips both the withdrawal and the command.
     pub(crate) async fn withdraw(
         &mut self,
         terms: &TrialTerms,
@@ -193,8 +199,8 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // Accept a single announced service, because it may be the last healthy instance and must not restart needlessly.
-        // The services that are still missing may belong to other hooks.
+        // Treat one announced service as recovery, to avoid restarting what may be its last healthy
+        // instance. Any services that are still missing may belong to other hooks.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -228,7 +234,9 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Ignore an error, because this lease only makes a stopping announcer wait longer for the cluster.
+                // Take a lease that withholds no service, to tell announcers that a turn is
+                // running. Ignore an error: the lease only makes a stopping announcer wait longer
+                // for the cluster.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -296,7 +304,8 @@ impl Attempt {
         }
     }
 
-    /// Waits for one tick, and tells the turn if its process has ended.
+    /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome
+    /// to the turn's state machine.
     async fn wait_for_process(&self, activation: &mut Activation) {
         let shutdown = *self.stage.borrow();
         let Some(outcome) = activation.process.wait(shutdown).await else {
@@ -371,7 +380,8 @@ impl Attempt {
         }
     }
 
-    /// Takes the host-wide lock for rollout commands. The cluster does not serialize commands that run without a turn.
+    /// Takes the host-wide lock that keeps the commands of different rollouts from overlapping.
+    /// Turns alone do not ensure this, because some commands run without a turn.
     async fn lock_commands(&self) -> Result<Option<Lock>, ApplyError> {
         loop {
             match Lock::take(&self.plan.state.with_file_name(".commands")) {

@@ -31,7 +31,8 @@ use crate::agent::hook::{PrintLine, elsewhere};
 use crate::agent::rollout::turn::Loss;
 use crate::client::Client;
 
-/// The plan, client and state with which a hook changes its host.
+/// The context that a hook needs to apply a change on this host: its settings, client and state
+/// file.
 pub(crate) struct Attempt {
     pub(crate) plan: Arc<StatePlan>,
     pub(crate) client: Arc<Client>,
@@ -49,7 +50,8 @@ pub(crate) struct Attempt {
     pub(crate) recovery: TrialRecovery,
 }
 
-/// In-memory state that is kept between attempts, so that a rollback can succeed and does not restart a service needlessly.
+/// In-memory state that is kept between attempts. It provides the files and disk space for a
+/// rollback, and avoids needless restarts.
 #[derive(Default)]
 pub(crate) struct TrialRecovery {
     /// The successfully applied files that have not yet been saved to disk as the last good files.
@@ -57,7 +59,8 @@ pub(crate) struct TrialRecovery {
     /// The files that last succeeded on all hosts.
     /// Set only while a rollback uses them instead of this host's last good files.
     pub(crate) proven: Option<FileSet>,
-    /// The replaced files. While they are open, their blocks are reserved for the rollback.
+    /// Open handles to the replaced files. They keep the files' disk blocks allocated, which
+    /// reserves space for a rollback.
     pub(crate) replaced: Vec<File>,
     /// Whether the last rollback's command succeeded.
     /// If so, a retry first checks whether the service was just slow to start.
@@ -65,7 +68,8 @@ pub(crate) struct TrialRecovery {
     pub(crate) withheld: Withheld,
 }
 
-/// The hook's lease, and the services that it keeps from being announced.
+/// The services that the hook currently keeps from being announced, and the lease that enforces
+/// this.
 #[derive(Default)]
 pub(crate) struct Withheld {
     pub(crate) lease: Option<Withholding>,
@@ -149,7 +153,7 @@ pub(crate) enum ApplyError {
     Postponed(String),
     #[error("stopped waiting for the service, since the keys give other files")]
     Superseded,
-    /// The hook was stopped before the files had passed.
+    /// The hook was stopped before the new files were verified.
     #[error("stopped before the files had passed; going on at the next start")]
     Interrupted,
     /// The thread that writes the files panicked.
@@ -364,7 +368,7 @@ impl Attempt {
                 } else {
                     file.old.to_path_buf()
                 };
-                // Another program may have removed the old file during the checks.
+                // Skip the backup if another program has removed the old file during the checks.
                 if old.symlink_metadata().is_ok() {
                     backup::save(&plan, &file.dest, &old).map_err(|error| file.error(error))?;
                 }
@@ -421,11 +425,12 @@ impl Attempt {
         self.save().await
     }
 
-    /// Skips the backup of each file that was replaced since the command last succeeded, to preserve its working version.
+    /// Decides which files to back up. Skips a file that was already replaced since the command
+    /// last succeeded, because a new backup would overwrite the last working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // Older releases did not write `working`.
-            // Fill it from `files`, which they saved just before replacing the files.
+            // Fill in `working` for a state file from an older release, which lacks it. Use
+            // `files`, because those releases saved it just before replacing the files.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
@@ -443,7 +448,9 @@ impl Attempt {
         }
     }
 
-    /// Refuses to overwrite a file that the hook did not write, if the hook's missing keys may exist in the other keyspace.
+    /// Guards against a hook that finds no keys because it uses the wrong API (v2 or v3). If the
+    /// keys may exist in the other keyspace, refuses to overwrite a non-empty file that the hook
+    /// did not write.
     async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
@@ -470,7 +477,8 @@ impl Attempt {
         Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
     }
 
-    /// Discards the output of the last command, and returns the input of the next one.
+    /// Clears the captured output of the previous command, and returns the `Input` for the next
+    /// command.
     pub(crate) fn begin_input(&self) -> Input {
         self.output.take();
         Input {

@@ -1,7 +1,8 @@
-//! Disk work that runs concurrently with the command, for hooks without `verify`, rollback or `rollout`.
+//! Overlaps directory syncs with the hook's command, to reduce latency. Hooks with `verify`,
+//! rollback or `rollout` do not use this.
 //!
-//! The state file marks the command as pending before any file is renamed. So if a power failure undoes a rename, the next
-//! start writes the file again and runs the command.
+//! It is safe because the state file marks the command as pending before any file is renamed. If a
+//! power failure undoes a rename, the next start writes the file again and runs the command.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -15,7 +16,8 @@ use crate::agent::hook::reconcile::storage::backup;
 
 /// The disk work that remains after the files are renamed. Dropping it does not cancel the syncs.
 pub(crate) struct DeferredWork {
-    /// The replaced files, which stay open because freeing their blocks can take as long as a sync.
+    /// Open handles to the replaced files. They postpone freeing the files' disk blocks, which can
+    /// take as long as a sync.
     replaced: Vec<File>,
     syncing: JoinHandle<Result<(), WriteError>>,
 }

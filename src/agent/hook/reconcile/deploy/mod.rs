@@ -1,8 +1,12 @@
-//! Putting rendered files into effect.
+//! Installs rendered files, runs the hook's command, and rolls back after a failure.
 //!
-//! `guard` carries out what `rollout::Machine` decides, with the steps in `trial`. `apply` runs the `file_checks` and replaces
-//! the files. `activate` then drives the turn, with its `observer`, its `process` and the `withheld` services.
-//! `deferred` has the disk work that can wait until after the command.
+//! - `guard` executes the decisions of `rollout::Machine`.
+//! - `trial` sequences the steps of a change or a rollback.
+//! - `apply` replaces the files, and `file_checks` validates them.
+//! - `activate` runs the command and `verify` through `process`, while `observer` monitors the
+//!   services.
+//! - `withheld` keeps the services from being announced until they are verified.
+//! - `deferred` overlaps disk syncs with the command.
 
 pub(crate) mod activate;
 pub(crate) mod apply;

@@ -28,7 +28,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The polling interval for a systemd unit while its announcer's state is unchanged.
 const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The source of one turn's observations. Without affected services, it sends no requests.
+/// A monitor of the affected services and the cluster during one turn. It sends no requests if the
+/// hook affects no services.
 pub(crate) struct Observer {
     client: Arc<Client>,
     services: Vec<LocalService>,
@@ -47,7 +48,7 @@ struct ClusterState {
 /// The earlier states of a systemd unit, from which a restart or a crash is detected.
 #[derive(Default)]
 struct UnitHistory {
-    /// The unit's name, and its state before the command. It is none if the unit is not known.
+    /// The unit's name and its state before the command, or `None` if the unit is unknown.
     before: Option<(String, UnitState)>,
     /// The unit's state when it was first seen to have started after the hook's command.
     started: Option<UnitState>,
@@ -190,7 +191,8 @@ async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(Stri
         return Some((unit.to_owned(), UnitState::query(unit).await?));
     }
 
-    // Derive the unit's name from the key, because announcers up to 0.3.0 do not report it. This fits only the packaged announcer.
+    // Derive the unit's name from the key, because announcers up to 0.3.0 do not report the name.
+    // This works only for the packaged `etcd-announce@` unit.
     service
         .select(announcers)
         .find(|item| item.announcer.is_none())?;
@@ -220,7 +222,8 @@ fn to_status(item: &Item) -> ServiceStatus {
         _ => Announcement::Absent(item.describe()),
     };
 
-    // Treat an announced service with a failed health check as unsettled, until later checks pass or withdraw it.
+    // Mark a service as still settling if it is announced but has failed a health check. Later
+    // checks will either pass or withdraw the service.
     let is_suspect = announcement == Announcement::Announced && facts.has_failed_check;
     let mut status = ServiceStatus {
         announcement,

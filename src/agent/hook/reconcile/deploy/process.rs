@@ -1,4 +1,5 @@
-//! Runs a turn's command and `verify`. The turn enforces their timeouts, because its clock can pause.
+//! Runs a hook's command and `verify` during a turn. Timeouts are left to the turn's state machine,
+//! because it can pause them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,7 +60,8 @@ impl TurnProcess {
         self.raise(Stage::Terminating);
     }
 
-    /// Waits for one tick, or returns the outcome as soon as the process ends. `shutdown` is the stage of the hook.
+    /// Waits up to one `TICK` for the process to end, and returns its outcome if it does. Forwards
+    /// the hook's `shutdown` stage to the process.
     pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
         if !self.is_running() {
             sleep(TICK).await;

@@ -55,7 +55,8 @@ impl Attempt {
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
 
-            // Count the previous hook version as a rollback target whatever its files are, because its commands may differ.
+            // Allow a rollback to the previous hook version even if its files are identical,
+            // because its commands may differ.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
@@ -87,9 +88,11 @@ impl Attempt {
         self.pass(change, files).await
     }
 
-    /// Replaces the files, and runs the command and `verify`. A guarded hook runs them even if no file differs.
-    /// Returns whether there was anything to do.
-    /// If an error may have left a file changed, the command stays marked as pending.
+    /// Replaces the files, and runs the command and `verify`. Returns whether there was anything to
+    /// do.
+    ///
+    /// A hook with `verify`, rollback or `rollout` runs its commands even if no file differs. If an
+    /// error may have left a file changed, the command stays marked as pending.
     pub(crate) async fn try_state(
         &mut self,
         prepared: Prepared,
@@ -166,7 +169,8 @@ impl Attempt {
         Ok(is_due)
     }
 
-    /// Writes and checks the new files. For an untried version of the hook, it checks the unchanged files too.
+    /// Writes and checks the new files. Also checks the unchanged files if this version of the hook
+    /// has not yet succeeded on this host.
     async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         if !self.plan.is_untried(&self.record) {
             return self.write_and_check(prepared).await;
@@ -282,8 +286,9 @@ impl Attempt {
         proven.as_ref().or(unsaved.as_ref()).cloned()
     }
 
-    /// Chooses the files for a rollback, preferring the files that last succeeded on all hosts.
-    /// Their values may be obsolete, so if that rollback has just failed, falls back to this host's last good files.
+    /// Chooses the files for a rollback, preferring those that last succeeded on all hosts. If a
+    /// rollback to those files has just failed, their values may be obsolete, so uses this host's
+    /// last good files instead.
     async fn choose_rollback_files(&mut self) {
         if self.recovery.proven.take().is_some() {
             return;
@@ -319,7 +324,8 @@ impl Attempt {
         let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // Finish undoing a failed check first. If that happened later, it would overwrite the restored good files.
+            // First undo any files that a failed check left in place. Undoing them later would
+            // overwrite the restored good files.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))
@@ -351,7 +357,8 @@ impl Attempt {
         result
     }
 
-    /// Switches to the commands that belong to the last good files, and returns the plan to switch back to.
+    /// Switches to the plan of the hook version that produced the last good files. Returns the
+    /// current plan, which the caller must put back.
     fn use_rollback_plan(&mut self) -> Arc<StatePlan> {
         let plan = self.plan.for_rollback(&self.record);
         std::mem::replace(&mut self.plan, plan)

@@ -6,7 +6,8 @@ use super::apply::{Attempt, Withheld};
 use crate::agent::announce::withhold::{self, Selection, Withholding};
 
 impl Attempt {
-    /// Replaces the withheld services. Even an empty selection tells announcers that a turn is running.
+    /// Sets which services must not be announced. Even an empty selection has an effect: it tells
+    /// announcers that a turn is running.
     pub(crate) fn withhold(&mut self, selection: Selection) -> io::Result<()> {
         let withheld = &mut self.recovery.withheld;
         match &withheld.lease {
@@ -28,8 +29,9 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Releases the withheld services between attempts. Named services stay withheld while the command is pending,
-    /// so that clients do not reach a service with unverified files.
+    /// Lets the services be announced again between attempts. Those named in the hook's `services`
+    /// stay withheld while the command is pending, so that clients do not reach a service with
+    /// unverified files.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();

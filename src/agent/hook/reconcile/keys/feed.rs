@@ -22,7 +22,8 @@ const REQUESTS_MAX: usize = 1024;
 #[derive(Default)]
 pub(crate) struct Feeds(RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>);
 
-/// The handle of a feed, which ends when the last hook drops it.
+/// A handle to the shared listing and watch of a set of keys. The background task ends when the
+/// last hook drops the handle.
 pub(crate) struct Feed {
     pub(crate) state: watch::Receiver<FeedState>,
     requests: mpsc::Sender<TreeRequest>,

@@ -25,8 +25,10 @@ use crate::util::backoff::{Backoff, jitter};
 /// The delays before the watches are started again.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
 
-/// The interval between full v2 listings. They catch two changes that send no visible event: a hidden key creating its
-/// parent directory, and the removal of a directory that the hook may only partly read.
+/// The interval between full v2 listings. They catch two changes for which the hook gets no event:
+///
+/// - Writing a hidden key creates its parent directory.
+/// - A directory is removed that the hook may only partly read.
 const LIST_EVERY: Duration = Duration::from_secs(600);
 
 /// A hook's request for the keys.
@@ -42,7 +44,8 @@ pub(crate) struct FeedState {
     pub(crate) version: u64,
     /// The index up to which changes are known.
     pub(crate) index: u64,
-    /// The index of the last event whose change a listing had already included. Such an event does not advance `version`.
+    /// The index of the last event that was skipped because a listing already included its change.
+    /// Such an event does not advance `version`.
     pub(crate) overtaken: u64,
     /// The index at which the present watch began.
     pub(crate) start: u64,
@@ -73,7 +76,8 @@ pub(crate) struct Follower {
     /// The index at which the feed last became live.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The next time to ask the member whether the watches have reached the barrier.
+    /// The next time to ask the member whether the watches have reached the barrier (the index of
+    /// the pending snapshot).
     probe_at: Instant,
     /// The deadline for reaching the barrier, after which the keys are listed instead.
     settle_by: Instant,
@@ -83,7 +87,7 @@ pub(crate) struct Follower {
 /// The synchronization state of a feed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Events cannot bring the keys up to date.
+    /// The keys must be listed, because watch events alone cannot bring them up to date.
     NeedsListing,
     /// The events that were missed during an interruption are still arriving. No hook is served, because the keys are stale.
     CatchingUp,
@@ -166,7 +170,8 @@ impl Follower {
                         return Ok(());
                     }
                 }
-                // Accept no request while a barrier is set, because the request may need a later state than the barrier's.
+                // Accept no request while a snapshot is pending, because the request may need a
+                // later index than that snapshot's barrier.
                 Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
                 () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
                 () = sleep_until(self.list_at), if is_live && is_v2 => self.relist(0).await?,
@@ -334,7 +339,8 @@ impl Follower {
         });
     }
 
-    /// Serves this request and all queued requests, or sets the barrier at which they will be served.
+    /// Serves this request and all queued requests. If no consistent snapshot is ready, sets a
+    /// barrier: an index that all watches must reach before the requests are served.
     async fn accept(&mut self, request: TreeRequest) -> Result<(), Box<KeyReadError>> {
         self.waiting.push(request);
         while let Ok(request) = self.queue.try_recv() {
@@ -343,7 +349,8 @@ impl Follower {
 
         let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
         if is_linearizable || !self.has_all_events() {
-            // Notify the other hooks if the listing changes the keys, because events that a listing includes are skipped.
+            // Notify the other hooks if this listing finds changed keys. They would otherwise miss
+            // the change, because its watch event will be skipped as already applied.
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
@@ -356,7 +363,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Sets a barrier at `at_least` or later, and asks whether it is reached. Lists the keys if no barrier index is available.
+    /// Sets the barrier (the index of the next snapshot) to `at_least` or later, and checks whether
+    /// the watches have reached it. Lists the keys instead if no suitable index is available.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -386,7 +394,8 @@ impl Follower {
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
-    /// Asks the member, for each watch that is behind the barrier, whether events up to the barrier are still outstanding.
+    /// Asks the members whether any events up to the barrier index are still outstanding. Only
+    /// watches that are behind the barrier need a request.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());

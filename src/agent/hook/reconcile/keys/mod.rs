@@ -1,8 +1,11 @@
-//! The keys of a state hook, as consistent snapshots.
+//! Provides consistent snapshots of the keys that a state hook watches.
 //!
-//! `state` reads several keys from one state of the store, and `feed` keeps the resulting `tree` up to date from events,
-//! with its `follower` task and its `replica`. `prefix_watch` tells when hooks in keys change.
-//! `pattern` matches keys, and `rewind` reads an earlier state for a new host during a halt.
+//! - `state` reads several keys at one store index, and `tree` holds them in memory.
+//! - `feed` shares the keys among hooks. Its `follower` task applies watch events to a local
+//!   `replica`.
+//! - `prefix_watch` detects changes to hook definitions that are stored in keys.
+//! - `pattern` matches keys against globs.
+//! - `rewind` reconstructs earlier values for a host that joins a halted rollout.
 
 pub(crate) mod feed;
 pub(crate) mod follower;

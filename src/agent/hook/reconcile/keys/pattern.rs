@@ -76,7 +76,7 @@ impl Pattern {
         fixed.collect()
     }
 
-    /// Returns the number of components of the keys that match.
+    /// Returns how many path components a matching key has.
     pub(crate) fn depth(&self) -> usize {
         self.components().count() - 1
     }

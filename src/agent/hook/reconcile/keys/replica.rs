@@ -98,8 +98,9 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop events at or below `reached`. They can arrive late if a key was created and then deleted,
-                // because the barrier probe does not detect such a key.
+                // Drop late events at or below `reached`. The check that advances `reached` cannot
+                // see a key that was created and then deleted, so that key's events may still
+                // arrive.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);

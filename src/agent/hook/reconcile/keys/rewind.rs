@@ -18,10 +18,11 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The v2 events or the v3 revisions, from the wanted index on.
     Store,
-    /// Like `Store`, for a wanted index that is no longer retained. Goes back only to the oldest write after that index
-    /// whose value is still current.
+    /// A fallback for when the store's history no longer reaches the wanted index. Finds the
+    /// existing keys that were written after that index, and rewinds to just before the earliest of
+    /// those writes.
     RecentStore,
-    /// The history of a tracked prefix.
+    /// The change history that the cluster keeps for tracked prefixes.
     History,
 }
 

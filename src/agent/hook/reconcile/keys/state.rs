@@ -1,6 +1,7 @@
-//! Reading all keys of a hook from one state of the store.
+//! Reads all keys of a hook as one consistent snapshot.
 //!
-//! v3 ranges are read at one revision. v2 has no historical reads, so older listings are advanced to the newest one's index.
+//! v3 ranges are read at one revision. v2 has no historical reads, so earlier listings are advanced
+//! to the index of the last listing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,7 +93,8 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // Track the coverage of the listing and of the watch separately, because a v3 watch may cover less.
+    // Track separately which keys the user may list and which it may watch, because a v3 watch may
+    // cover fewer keys than the listing.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)

@@ -1,6 +1,8 @@
-//! The files that a hook writes. All new files are written beside the old ones first, and then renamed over them.
+//! Writes a hook's output files. All new files are first written beside the old files, and then
+//! renamed over them.
 //!
-//! A service may load a whole directory, so temporary names avoid the usual include patterns: see [`to_temporary`].
+//! A service may load a whole directory, so temporary names avoid the usual include patterns: see
+//! [`to_temporary`].
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -19,13 +21,13 @@ use crate::host::atomic_file::{
 use crate::host::extended_attributes::ExtendedAttributes;
 use crate::host::target::{Missing, Target, open_target};
 
-/// The prefix of a new file's name.
+/// The name prefix of a new file before it is renamed into place.
 pub(super) const NEW: &str = ".etcd-new-";
 
-/// The prefix of the name under which an old file stays until all files are replaced.
+/// The name prefix of an old file that is kept until all files are replaced.
 const UNDO: &str = ".etcd-undo-";
 
-/// The prefix of the name under which an old file stays until the hook's check has passed.
+/// The name prefix of an old file that is kept until the hook's check has passed.
 pub(super) const KEPT: &str = ".etcd-kept-";
 
 /// The desired content, mode and owner of an output file.
@@ -92,13 +94,14 @@ pub(crate) struct NewFile {
     temporary: TempPath,
     /// The old file's path through an open directory descriptor, so that another user cannot swap the directory meanwhile.
     pub(super) old: Target,
-    /// The digest of the old file; empty for a link or a very long file, and none if there is no old file.
+    /// The digest of the old file, or `None` if there is no old file. The digest is empty for a
+    /// link, and for an unreadable or oversized file.
     pub(super) old_digest: Option<String>,
     /// Whether the old file is saved as the new backup.
     pub(super) is_backed_up: bool,
     /// The warning to log if the old file is a symbolic link or has other hard links.
     pub(super) link_warning: Option<String>,
-    /// The new file, until it is synced.
+    /// The open handle of the new file, while it still needs to be synced.
     pub(super) unsynced: Option<fs::File>,
 }
 
@@ -154,7 +157,7 @@ impl Rendered {
         Ok(differs.then_some(Difference::Attributes))
     }
 
-    /// Gives the file on disk the template's `mode` and `owner`, and leaves its content.
+    /// Applies the template's `mode` and `owner` to the file on disk, without changing its content.
     pub(super) fn correct_attributes(&self) -> Result<(), WriteError> {
         correct_attributes(&self.dest, self.mode, self.owner)
     }
@@ -214,7 +217,7 @@ impl Rendered {
     }
 }
 
-/// Gives a file the `mode` and the `owner` of its template, and leaves its content.
+/// Applies a template's `mode` and `owner` to `dest`, without changing its content.
 pub(super) fn correct_attributes(
     dest: &Path,
     mode: Option<u32>,
@@ -255,7 +258,8 @@ pub(super) fn has_attributes(found: &Metadata, mode: Option<u32>, owner: Owner) 
     mode.is_none_or(|mode| mode == found.mode() & MODE_BITS) && owner.is_owner_of(found)
 }
 
-/// Returns the digest of a file. It is empty for a link, and for a file that is unreadable or longer than any rendered one.
+/// Returns the digest of a file's content. Returns an empty string for a link, an unreadable file,
+/// or a file above the size limit for rendered files.
 pub(super) fn digest_file(path: &Path, found: &Metadata) -> String {
     if found.len() > TEXT_BYTES_MAX as u64 {
         return String::new();

@@ -1,4 +1,5 @@
-//! Waiting for a `source` file that has just become empty. `cp` and `scp` truncate a file before they write it.
+//! Waits for the content of a template file that has just become empty. `cp` and `scp` truncate a
+//! file before writing it, and a rendering at that moment would empty the output file.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -18,7 +19,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(15);
 /// The interval at which the template is polled. New content counts as complete after one interval without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits if a rendering would empty a file because its template has just been truncated. Returns whether to render again.
+/// Waits for a template's content if the template was just truncated and would empty its output
+/// file. Returns whether the caller must render again.
 pub(crate) async fn wait_for_sources(
     plan: &StatePlan,
     prepared: &Prepared,

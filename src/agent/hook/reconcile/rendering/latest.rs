@@ -41,7 +41,8 @@ pub(crate) struct HookRenderer {
 struct HostFailure(String);
 
 impl HookRenderer {
-    /// Renders `tree` or a later state of the keys, and returns the result with that state. Returns `None` if the feed has ended.
+    /// Renders `tree`, switching to a newer snapshot if the rendering is cancelled or retried.
+    /// Returns the result with the snapshot that was used, or `None` if the feed has ended.
     pub(crate) async fn render(
         &self,
         mut tree: Arc<Tree>,
@@ -68,7 +69,8 @@ impl HookRenderer {
                         sleep(RETRY_AFTER).await;
                     }
                 },
-                // Cancel only once, so that a stream of changes neither starves a slow template nor hides a runaway one.
+                // Cancel at most once. Otherwise frequent key changes could keep a slow template
+                // from finishing, or a runaway template from reaching its limit.
                 () = self.wait_for_newer_keys(), if !was_cancelled => {
                     self.print("rendering cancelled, because the keys have changed");
                     was_cancelled = true;

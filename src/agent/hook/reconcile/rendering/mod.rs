@@ -1,7 +1,8 @@
-//! Rendering all templates of a hook, without changing a file.
+//! Renders a hook's templates in memory, without changing any file.
 //!
-//! `render` reads the templates, and `prepare` renders them from one snapshot of the keys. `latest` cancels a rendering when
-//! newer keys arrive, and `empty_source` waits for a template that is being copied.
+//! `render` reads the templates, and `prepare` renders them from one snapshot of the keys. `latest`
+//! cancels a rendering when newer keys arrive, and `empty_source` waits for a template that is
+//! being copied.
 
 pub(crate) mod empty_source;
 pub(crate) mod latest;

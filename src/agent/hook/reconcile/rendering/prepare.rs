@@ -1,4 +1,5 @@
-//! Rendering all templates of a hook from one snapshot of the keys.
+//! Renders all templates of a hook from one snapshot of the keys, and computes the digests that
+//! identify the result.
 
 use std::sync::{Arc, PoisonError};
 
@@ -33,7 +34,7 @@ pub(crate) struct Prepared {
     pub(crate) is_missing: bool,
     /// Whether the snapshot may be incomplete, because the hook lacks read permission for some keys.
     pub(crate) is_partial: bool,
-    /// The keys whose changes the hook would miss.
+    /// The part of the watched keys that the hook lacks permission to read or watch, if any.
     pub(crate) gap: Option<Gap>,
     /// The reason why the hook must not act on these keys.
     pub(crate) hold: Option<Hold>,
@@ -41,7 +42,7 @@ pub(crate) struct Prepared {
     pub(crate) is_outdated: bool,
     /// The rendered files, or the error that prevented rendering.
     pub(crate) files: Result<Vec<Rendered>, Arc<PrepareError>>,
-    /// The warnings of the templates, which contain no values.
+    /// The templates' warnings. They never quote a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
     /// The digest of the rendered files or of the error. Without templates, it is the digest of the keys.
     pub(crate) digest: String,
@@ -56,7 +57,8 @@ pub(crate) struct Prepared {
 pub(crate) struct SourceCheck {
     /// The digest of the hook's settings and template files.
     pub(crate) digest: String,
-    /// The number of the latest `rollout wait` request that this rendering confirms.
+    /// The number of the latest `rollout wait` request for which the hook file and keys were
+    /// reread.
     pub(crate) confirmed: u64,
     /// Whether a newer request cannot be confirmed, because the hook file has changed on disk.
     pub(crate) is_outdated: bool,
@@ -136,7 +138,10 @@ impl Prepared {
     }
 }
 
-/// Renders the templates. Any error, including one in `claimed`, is stored in [`Prepared::files`]. Dropping the future cancels it.
+/// Renders the templates. Dropping the future cancels the rendering.
+///
+/// `claimed` is the result of locking the output files. A locking or rendering error is stored in
+/// [`Prepared::files`].
 pub(crate) async fn prepare(
     plan: Arc<StatePlan>,
     tree: Arc<Tree>,

@@ -74,7 +74,8 @@ pub(crate) struct Templates<'h> {
     pub(crate) hook: &'h Hook,
     /// The directory against which a relative `source` path is resolved.
     pub(crate) directory: &'h Path,
-    /// The variables for `env()` in templates that are not from keys.
+    /// The environment variables for `env()`. Templates that are stored in keys get only the hook's
+    /// own `environment` instead.
     pub(crate) environment: &'h BTreeMap<String, String>,
     pub(crate) read_file: fn(&Path) -> Result<String, PrepareError>,
 }
@@ -163,7 +164,8 @@ pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareEr
     Ok(compile(Task::Check, templates)?)
 }
 
-/// Returns notes about possible type mistakes, for a hook whose keys cannot be read. It must have passed [`check_templates`].
+/// Returns notes about possible type mistakes, for use when the hook's keys cannot be read. The
+/// hook must already have passed [`check_templates`].
 pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     Templates::from_plan(plan)
         .read_each(None)

@@ -20,7 +20,8 @@ pub(crate) enum ClaimError {
     Lock(PathBuf, io::Error),
 }
 
-/// Takes an exclusive lock for each output file, or for none on failure. Closing the returned files releases the locks.
+/// Takes an exclusive lock for each output file. If one lock fails, none is kept. Closing the
+/// returned files releases the locks.
 pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     let claims = plan.resolved_dests().into_iter().map(|dest| {
         let path = to_path(plan, &dest);
@@ -36,10 +37,11 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Takes over the pending command of a renamed hook that is defined in a key. The files may already be up to date although
-/// the service is still down.
+/// Carries a pending command over when a hook that is defined in a key is renamed. Otherwise the
+/// new hook could find its files up to date, and leave the service down.
 ///
-/// Call this before [`claim`], which overwrites the name of the previous hook. For the same reason, it saves the record at once.
+/// Call this before [`claim`], which overwrites the previous hook's name in the lock files. The
+/// record is saved at once, because that name cannot be looked up again.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,

@@ -1,6 +1,7 @@
-//! Drift: the changes that other programs make to rendered files.
+//! Detects drift: changes that other programs make to rendered files.
 //!
-//! The state file has the digest of each file as the hook last wrote it, so a change is also found after a restart.
+//! The state file stores the digest of each file as the hook last wrote it, so drift is also
+//! detected after a restart.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -41,7 +42,8 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // Forget the attributes of rewritten files, so that a `mode` that a rollback restores does not count as drift.
+        // Reset `seen` for files that the hook has rewritten. A rollback may restore an older
+        // `mode`, which must not count as drift.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -111,7 +113,8 @@ impl DriftDetector {
     }
 }
 
-/// Returns whether `drift: report` forbids overwriting a file. It does while the rendering equals what the hook last wrote.
+/// Returns whether `drift: report` forbids overwriting a file. External edits are preserved until
+/// the rendering differs from what the hook last wrote.
 pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
     plan.leaves_edits()
         && record.find_written(&file.dest) == Some(digest([file.content.as_bytes()]).as_str())
@@ -141,7 +144,8 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // Skip a `mode` or `owner` that differs from the last good file's, because it may be the change that was rolled back.
+        // Skip the file if its configured `mode` or `owner` differs from the last good version.
+        // That setting may be the very change that was rolled back.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -175,7 +179,8 @@ fn merge(
         // Keep the original timestamp, because a failed check or a `chmod` also advances ctime.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // Forget the edit instead of marking it as restored: with `drift: report`, it was reverted or replaced by a new rendering.
+        // Forget the edit instead of marking it as restored, because `drift: report` never restores
+        // content. Someone reverted the edit, or a new rendering replaced it.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         None => Some(ForeignChange {
             is_restored: true,

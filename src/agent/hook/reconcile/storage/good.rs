@@ -1,6 +1,8 @@
-//! The last good files of a hook with `on-failure: rollback`: one JSON file, `NAME.good`, beside its state file.
+//! Stores the last good files, which a hook with `on-failure: rollback` restores after a failure.
+//! They are kept together in the JSON file `NAME.good`, beside the state file.
 //!
-//! Backups cannot serve this purpose: they may contain edits by other programs, and are not replaced as a set.
+//! Backups cannot serve this purpose: they may contain edits by other programs, and are not
+//! replaced as a set.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -148,7 +150,9 @@ impl FileSet {
         }
     }
 
-    /// Drops the files that `drift: report` protects: the hook last wrote this content, and another program has edited it.
+    /// Removes externally edited files from this set under `drift: report`, so that restoring the
+    /// set preserves the edits. A file stays in the set if the hook itself has since written other
+    /// content to it.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
@@ -182,7 +186,9 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Keeps the earlier files only if they were rendered from the `proven` state and differ from the `wanted` digests.
+    /// Discards the previous generation of good files, unless it is a useful rollback target. It
+    /// must have been rendered from `proven`, the state that succeeded on all hosts. It must also
+    /// differ from `wanted`, the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self
@@ -194,7 +200,8 @@ impl FileSet {
         }
     }
 
-    /// Returns the earlier contents with the current modes and owners, or `None` if none are kept or the paths have changed.
+    /// Returns the previous generation of good files, with the current modes and owners. Returns
+    /// `None` if that generation was not kept, or had different paths.
     pub(crate) fn into_earlier(mut self) -> Option<Self> {
         let (lineage, mut contents) = self.lineage.into_earlier()?;
         self.lineage = lineage;

@@ -35,7 +35,8 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that new files have passed. Keeps the replaced `contents` as the earlier files, unless some are kept already.
+    /// Records that new files have become the last good files. The replaced `contents` are stored
+    /// in `earlier`, unless that field is already set.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -43,7 +44,7 @@ impl Lineage {
         }
     }
 
-    /// Records that a state of the keys renders the last good files.
+    /// Records `state` as a version of the keys from which the last good files are rendered.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -51,8 +52,8 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Keeps the earlier files only if they were rendered from the rollout's proven `state`, and the last good
-    /// files were not.
+    /// Keeps `earlier` only if it is needed to roll back to `state`, the keys that last succeeded
+    /// on all hosts. It is not needed if the last good files match `state` too.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));

@@ -1,8 +1,12 @@
-//! The persistent state of a state hook.
+//! Stores what a state hook must remember across restarts.
 //!
-//! `record` is the state file, `origin` names the cluster, and `registration` notes the rollout. `backup`, `good` and `unchecked`
-//! keep earlier versions of the rendered files, and `lineage` chooses the version for a rollback. `claim` gives each file one
-//! writer, and `drift` finds the edits of other programs.
+//! - `record` is the state file, which says what was last applied.
+//! - `origin` records which cluster the keys came from.
+//! - `registration` records which rollout the hook has joined.
+//! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
+//! - `lineage` chooses the version that a rollback restores.
+//! - `claim` prevents two hooks from writing the same file.
+//! - `drift` detects edits by other programs.
 
 pub(crate) mod backup;
 pub(crate) mod claim;

@@ -1,6 +1,8 @@
-//! The cluster that a hook with templates follows, and the keys that it has found there: `NAME.origin`, beside its state file.
+//! Records the cluster and the keys from which a hook renders its files. If a replacement cluster
+//! lacks those keys, the hook is put *on hold* and keeps its files.
 //!
-//! It is written before the hook acts, so it also covers files whose command has not succeeded.
+//! The record is `NAME.origin`, beside the state file. It is written before the hook acts, so it
+//! also covers files whose command has not succeeded.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -96,9 +98,13 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // A single key proves that the data was restored if the key is permanent, which means that an operator wrote it.
-    // Any key suffices if the cluster received all keys at once, as from a backup.
-    // Otherwise wait for every key, because announcers return one by one and a load balancer needs all of them.
+    // Decide whether one key is enough to show that the data was restored:
+    //
+    // - A permanent key is enough, because an operator must have written it.
+    // - Any key is enough if the cluster received all keys at once, as from a backup.
+    //
+    // Otherwise wait for every key, because announcers return one by one and a load balancer needs
+    // all of them.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {

@@ -1,6 +1,7 @@
-//! The JSON state file in which a state-based hook records what it last applied.
+//! Reads and writes the JSON state file, in which a state hook records what it last applied.
 //!
-//! Format 1 has no version field. Format 2 adds `format` and `progress`, and is only written by a guarded hook.
+//! Format 1 has no version field. Format 2 adds `format` and `progress`, and is only written by a
+//! hook with `verify`, rollback or `rollout`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -42,12 +43,14 @@ pub(crate) struct RenderRecord {
     pub(crate) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
-    /// The digests of the files from before the pending change. Only a file with such a digest is backed up.
+    /// The digests of the files before the pending change. A file is backed up only while it
+    /// matches this digest, so that the backup stays the working version.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) working: BTreeMap<PathBuf, String>,
     /// Whether the user was known to have read access to all keys that were last applied.
     pub(crate) was_whole: bool,
-    /// The step that a guarded hook has reached.
+    /// The progress of the current change. Only a hook with `verify`, rollback or `rollout` records
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<Progress>,
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
@@ -126,7 +129,8 @@ impl RenderRecord {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // Record that a previously unguarded hook had no `verify`, so that a newly added `verify` is detected as an edit.
+        // Record that the hook had no `verify` if its state file is in format 1, so that a newly
+        // added `verify` is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }

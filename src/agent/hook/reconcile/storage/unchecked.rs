@@ -147,7 +147,7 @@ pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
     Ok(true)
 }
 
-/// Returns the path of the old file while a new one is in place at `target`.
+/// Returns the temporary path where the old file is kept while the new file at `target` is checked.
 pub(crate) fn to_kept_path(target: &Path) -> PathBuf {
     output::to_temporary(target, KEPT)
 }
@@ -171,7 +171,7 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
     match old {
         OldFile::Absent => remove_if_exists(&target)?,
         OldFile::Kept => match output::install(&kept, &target) {
-            // An earlier attempt has restored this file.
+            // Ignore a missing kept file, because an earlier attempt has already restored it.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             installed => installed?,
         },

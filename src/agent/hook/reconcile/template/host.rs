@@ -1,4 +1,5 @@
-//! The variable `host` of templates: the name and the address of this host's daemon.
+//! Provides the template variable `host`, which holds the name and address that the local daemon
+//! reports.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,8 +1,12 @@
-//! The template language. It turns a template and a snapshot of keys into text, and knows nothing of hooks or files.
+//! Implements the template language, which turns a template and a snapshot of keys into text. It
+//! knows nothing of hooks or files.
 //!
-//! The `sandbox` runs the `engine` in a child process. `readers` has the functions that read keys, `filters`, `quote` and
-//! `ansible` have the filters, and `host` is the variable of that name. `source` and `lint` inspect a template before it runs,
-//! `text` prints values, and `trace` names the key behind an error.
+//! - `engine` renders a template, and `sandbox` runs the engine in a child process.
+//! - `readers` provides the functions that read keys, and `host` provides the `host` variable.
+//! - `filters`, `quote` and `ansible` provide the filters.
+//! - `source` and `lint` inspect a template before it runs.
+//! - `text` converts values to text.
+//! - `trace` finds the key that caused an error.
 
 pub(crate) mod ansible;
 pub(crate) mod engine;

@@ -1,4 +1,5 @@
-//! The functions by which templates read keys.
+//! Implements the template functions that read keys: `get`, `exists`, `node`, `ls`, `tree` and
+//! `glob`.
 
 use std::fmt;
 use std::sync::Arc;

@@ -123,7 +123,8 @@ impl Blocks {
                     breaks.push(at);
                 }
             }
-            // Guard the `else` of a loop, because the engine wrongly runs it after a `break` at the first item.
+            // Wrap a loop's `else` body in a condition, because MiniJinja wrongly runs that body
+            // after a `break` at the first item.
             ("else", Some(Block::For(breaks))) => {
                 for at in breaks.drain(..) {
                     insertions.extend(

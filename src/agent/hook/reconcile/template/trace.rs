@@ -205,7 +205,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Rebuild an unsafe string from the `Arc`, because MiniJinja would store a short one inline, without a stable address.
+    // Rebuild the value from the `Arc` unless it is marked safe. MiniJinja may otherwise store a
+    // short string inline, where it has no stable address.
     if value.is_safe() {
         value
     } else {

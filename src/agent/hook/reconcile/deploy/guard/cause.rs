@@ -1,4 +1,5 @@
-//! The cause of a hook's last failure, for the report of its host: the step, its output, and the journal of its units.
+//! Collects the details of a hook's last failure for the host's status report: the failed step, its
+//! output, and the systemd journal of the affected units.
 
 use std::collections::BTreeSet;
 
@@ -21,9 +22,10 @@ const STEPS_WITH_JOURNAL: [&str; 5] = [
     ListedHalt::OBSERVATION,
 ];
 
-/// The state that a guard keeps to explain failures.
+/// The context that is needed to report why a hook failed.
 pub(super) struct CauseContext {
-    /// The Unix time in seconds at which the last change, or else the hook, started. Older journal lines are not reported.
+    /// The start of the last change in Unix seconds, initially the start of the hook. Older journal
+    /// lines are not reported.
     pub(super) since: u64,
     /// The version of the keys that was last applied successfully.
     pub(super) passed: Option<View>,
@@ -133,7 +135,8 @@ impl Guard {
         }
     }
 
-    /// Reads the journal of the units that `services` names, directly or through the keys of their announcers.
+    /// Reads the systemd journal for the hook's `services`. Each entry names either a unit, or the
+    /// key of an announcer whose unit is then used.
     async fn read_journal(&self) -> String {
         let names = self
             .attempt

@@ -1,4 +1,4 @@
-//! Recording and reporting the changes that other programs make to the hook's files.
+//! Records and reports drift: changes that other programs make to the hook's files.
 
 use std::sync::Arc;
 
@@ -10,11 +10,13 @@ use crate::agent::hook::reconcile::storage::unchecked::has_unchecked_files;
 use crate::agent::hook::status;
 
 impl Guard {
-    /// Looks for drift, and corrects modes and owners. Call it before any action that may write a file, and after it.
+    /// Records external changes to the files, and corrects their modes and owners. Call this both
+    /// before and after any action that may write a file.
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 
-        // Correct nothing without a rendering, because a hook on hold must leave manual changes alone.
+        // Skip the correction if there is no rendering. The hook may be on hold because its keys
+        // are missing, and must then leave manual changes alone.
         if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
             return;
         }

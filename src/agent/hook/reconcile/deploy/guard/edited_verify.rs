@@ -1,4 +1,5 @@
-//! Trying an edited `verify` against the running service, so that a mistake in it is not blamed on the next change.
+//! Tests an edited `verify` command against the running service, so that a mistake in the command
+//! is not blamed on the next key change.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,8 @@ pub(super) struct EditedVerify {
 impl EditedVerify {
     /// Detects at startup whether `verify` was edited since it last passed. Returns `None` if it needs no test run.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        // Skip unguarded hooks, which have no `verify`, and hooks that are defined in keys, which test it during a turn.
+        // Skip an unguarded hook, because it has no `verify`. Also skip a hook that is defined in a
+        // key, because it tests an edited `verify` during its turn.
         if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
@@ -53,7 +55,8 @@ impl EditedVerify {
 }
 
 impl Guard {
-    /// Returns when to run the edited `verify` next. Returns `None` while a change is pending, since the edit may need its files.
+    /// Returns when to run the edited `verify` next. Returns `None` while a change is pending,
+    /// because the edited `verify` may only pass with the new files.
     pub(super) fn find_verify_due(&self) -> Option<Instant> {
         if !self.machine.is_current() || self.is_held {
             return None;
@@ -83,7 +86,8 @@ impl Guard {
         self.machine.repeat(Instant::now());
     }
 
-    /// Runs an untested edit of `verify` before a change. If it fails on the good files, it cannot validate a rollback.
+    /// Runs an edited, still untested `verify` before a change is applied. If `verify` already
+    /// fails with the last good files, a later rollback skips it.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {

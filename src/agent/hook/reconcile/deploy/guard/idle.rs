@@ -1,4 +1,5 @@
-//! Idle waiting for an up-to-date hook with `rollout`. The hook reports again only if the cluster's response may differ.
+//! Lets an up-to-date hook with `rollout` long-poll the cluster instead of reporting periodically.
+//! The hook reports again only if the cluster's response may have changed.
 
 use std::time::{Duration, Instant};
 
@@ -52,7 +53,8 @@ impl Guard {
         // Use the long watch only through a local daemon. Without a daemon, nothing ends the watch if the member fails.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep reporting if read access is partial, because the members check for unreadable keys at each report.
+        // Keep sending periodic reports if the hook may read only some of its keys, because each
+        // report makes the members check for unreadable keys.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
@@ -99,7 +101,8 @@ impl Guard {
         }
     }
 
-    /// Returns the keys of the services in the report of this host; none if its daemon does not respond.
+    /// Returns the keys of the services that the local daemon reports, or `None` if the daemon does
+    /// not respond.
     pub(super) async fn list_own_services(&self) -> Option<Vec<String>> {
         let report = read_own_report(&self.attempt.client).await.ok()?;
         let services = list_reported(&report).into_iter();

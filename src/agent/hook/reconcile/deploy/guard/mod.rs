@@ -1,4 +1,5 @@
-//! Executes the actions of a state-based hook's [`Machine`], one at a time. Nothing else changes its files or runs its command.
+//! Implements the *guard*: the task that executes the actions of a state hook's [`Machine`], one at
+//! a time. No other task changes the hook's files or runs its command.
 
 mod cause;
 mod drift;
@@ -57,13 +58,15 @@ pub(crate) struct Guard {
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The number of the cluster's latest confirmation request. A new number triggers a rendering.
+    /// The number of the cluster's latest request to reread the hook file and keys. A new number
+    /// triggers a rendering.
     probe: watch::Sender<u64>,
     /// Whether a file was missing at the start, and no command has run since.
     began_without_files: bool,
-    /// Whether lost files were restored without the command.
+    /// Whether missing files were restored, and the hook's command has yet to run for them.
     owes_command: bool,
-    /// The latest rendering; none while the hook is held.
+    /// The latest rendering. `None` while the hook is on hold because a replaced cluster lacks its
+    /// keys.
     prepared: Option<Prepared>,
     is_held: bool,
     /// The files' metadata after the last successful command. It keeps the command's own edits from triggering a repair.
@@ -157,7 +160,7 @@ impl Guard {
             self.attempt.release_unless_pending();
             Box::pin(self.report_lost_service()).await;
 
-            // Try an edited `verify` before any step says that the host is up to date.
+            // Test an edited `verify` first, before the host reports itself as up to date.
             let verify_due = self.find_verify_due();
             if verify_due.is_some_and(|due| due <= Instant::now()) {
                 if *stage.borrow() >= Stage::Stopping {
@@ -222,7 +225,8 @@ impl Guard {
         }
     }
 
-    /// Returns whether a hook that is defined in a key was restarted mid-change, and has no rendering to finish the change.
+    /// Returns whether a restart interrupted a change, and there is no rendering with which to
+    /// finish it. Applies only to hooks that are defined in a key.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -258,7 +262,8 @@ impl Guard {
             && is_saved()
     }
 
-    /// Makes a new rendering the target, unless it is on hold or equals the deferred rendering.
+    /// Stores `latest` as the rendering to apply, unless the hook is on hold. If an identical
+    /// rendering was deferred by a halted rollout, `latest` stays deferred too.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -274,8 +279,9 @@ impl Guard {
         }
     }
 
-    /// Returns whether the rendering predates a cluster outage. The cluster may have been restored from a backup since,
-    /// and so have lost both the rendered values and the halt that blocked them.
+    /// Returns whether the rendering predates a cluster outage. Such a rendering is unsafe, because
+    /// the cluster may have been restored from a backup. The restore could have erased both the
+    /// rendered values and a rollout halt that blocked them.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
@@ -309,7 +315,8 @@ impl Guard {
         } = if self.attempt.plan.is_guarded() {
             self.attempt.compare(&prepared).await
         } else {
-            // Skip the comparison, because an unguarded hook needs no turn and reapplying its current state does nothing.
+            // Skip the comparison for a hook without `verify`, rollback or `rollout`. Such a hook
+            // needs no turn, and reapplying unchanged files does nothing.
             Comparison::default()
         };
 
@@ -342,7 +349,8 @@ impl Guard {
 
     async fn save(&mut self, progress: Progress) {
         if !self.attempt.plan.is_guarded() {
-            // Save nothing, because an unguarded hook's progress follows from whether its command is pending.
+            // Save nothing for a hook without `verify`, rollback or `rollout`. Its only progress is
+            // `is_command_pending`, which is saved separately.
             return self.machine.saved(Ok::<_, String>(()), Instant::now());
         }
 

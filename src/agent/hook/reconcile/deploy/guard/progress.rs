@@ -15,13 +15,15 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // Report the hook as edited until its changed commands have run, because a typo shows only at the next key change.
+        // Keep reporting the hook as edited until its edited commands have run. A typo in a command
+        // does not show until the next key change runs it.
         let has_untried_commands = record
             .commands
             .as_ref()
             .is_some_and(|passed| *passed != self.digest_commands());
 
-        // Report a host fault as an inability instead of a failure, so that the keys are not blamed.
+        // Report a local fault, such as a full disk, as `inability` instead of `failure`, so that
+        // the key change is not blamed.
         let mut failure = self.find_failure();
         let mut inability = self.machine.find_inability().cloned();
         if self.cause.is_host_at_fault

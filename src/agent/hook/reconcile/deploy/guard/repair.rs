@@ -93,7 +93,8 @@ impl Guard {
         }
     }
 
-    /// Rolls back, without a turn, if a file is lost (as in `/run` after a reboot) while the hook holds back its rendering.
+    /// Rolls back to the last good files if a file is missing while the hook is on hold, for
+    /// example in `/run` after a reboot. Does not wait for a rollout turn.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

@@ -81,7 +81,7 @@ impl Guard {
         self.shown = Some(now);
     }
 
-    /// Tells the announcers that wait for this hook which changes are in effect.
+    /// Publishes the index that this hook has applied, for the announcers that wait for it.
     fn confirm_applied(&self) {
         self.update(|status| {
             if let (Some(follower), Some(prepared)) = (&mut status.follower, &self.prepared) {
@@ -125,7 +125,7 @@ impl Guard {
                 ));
             }
             Status::Waiting(_) | Status::Unreachable(_) => self.print(&status.to_string()),
-            // A failure is printed with its details when it happens.
+            // Print nothing. Failures were already logged with their details when they happened.
             Status::UpToDate | Status::Changing | Status::Rejected(_) | Status::Failed(_) => {}
         }
     }

@@ -1,4 +1,5 @@
-//! The guard's side of a rollout: it reports steps to the cluster, watches for its turn, and probes the service beforehand.
+//! Connects a hook to its rollout: reports the hook's steps to the cluster, watches for its turn,
+//! and probes its service before a change.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use crate::client::Fault;
 use crate::fleet::report::StepFailure;
 use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
 
-/// The timeout for a rollout request that a rollback has to wait for.
+/// The shorter timeout for urgent rollout requests, which delay a rollback while they are pending.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout of a watch for turn updates. It exceeds the 30 s after which a member responds anyway.
@@ -32,7 +33,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 /// The minimum interval between two watches that return no update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The default of `healthy-for`. It applies until one host has passed with the same files.
+/// The default `healthy-for` period. It is skipped once any host has stayed healthy with identical
+/// files.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
 /// The time after which a service that was found down is probed again.
@@ -45,11 +47,12 @@ pub(super) enum ServiceLiveness {
     Down,
     /// The service may be running, so changing it needs a turn.
     Unknown,
-    /// The service runs without the hook's files, so a rollback removes them.
+    /// The service was already running without the hook's files, so a rollback may delete those
+    /// files.
     Live,
 }
 
-/// The state that a guard keeps for its rollout.
+/// A hook's in-memory state for taking part in its rollout.
 #[derive(Default)]
 pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
@@ -59,10 +62,11 @@ pub(super) struct TurnContext {
     pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<StepFailure>,
-    /// Whether `verify` was already failing before the last change. It is probed only if the host had lost some services.
+    /// Whether `verify` was already failing before the last change. It is probed only if one of the
+    /// host's services was down before the turn.
     was_failing: Option<bool>,
-    /// The rendering of the current keys, which is set aside because their rollout is halted.
-    /// Meanwhile this new host applies the rollout's last good state.
+    /// The rendering of the current keys, set aside while their rollout is halted. Only a newly
+    /// joined host sets this, when it applies the rollout's last good state instead.
     pub(super) deferred: Option<Prepared>,
     /// Whether the rollout's last good state could not be read, or does not fit this version of the hook.
     pub(super) lacks_last_good: bool,
@@ -104,7 +108,7 @@ impl Guard {
         }
     }
 
-    /// Returns the terms of a rollback, which does not wait for `healthy-for`.
+    /// Returns the parameters for a rollback, which skips the `healthy-for` period.
     pub(super) fn to_terms(&self) -> TrialTerms {
         let has_rule = self.machine.news().is_some();
         let present = if has_rule || self.registration.is_none() {
@@ -222,7 +226,8 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether a hook that has never passed must probe its service before it requests a turn.
+    /// Returns whether the hook must check if its service is running before it requests a turn.
+    /// This applies only until the hook's first success.
     pub(super) fn needs_survey(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -318,7 +323,8 @@ impl Guard {
                 };
             }
             RolloutStep::Applied { .. } => {
-                // Do not wait for a starting daemon, because this step is repeated.
+                // Omit the services if the local daemon is still starting. There is no need to
+                // wait, because this step is sent again later.
                 if let Some(services) = self.list_own_services().await {
                     facts.services = services;
                 }

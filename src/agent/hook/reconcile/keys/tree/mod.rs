@@ -453,7 +453,7 @@ impl Tree {
         nodes
     }
 
-    /// Returns the digest of all keys and values, as state files record it.
+    /// Returns the digest of all keys and values. Hooks store this digest in their state files.
     pub(crate) fn digest(&self) -> &str {
         self.digest.get_or_init(|| self.digest_nodes(|_| true))
     }

@@ -1,4 +1,4 @@
-//! The call of a filter, a test or a method, with Python's rules for arguments.
+//! Binds the arguments of filter, test and method calls by Python's rules.
 
 use minijinja::value::Value;
 use minijinja::{AutoEscape, Error, State};
@@ -111,7 +111,8 @@ impl<'a> Call<'a, '_, '_> {
     }
 }
 
-/// Returns whether a "safe" string means HTML markup, as in Jinja. Otherwise it means that line breaks may be printed.
+/// Returns whether the "safe" flag of a string marks it as HTML markup, as in Jinja. In the other
+/// mode, the flag allows the string's line breaks to be printed.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

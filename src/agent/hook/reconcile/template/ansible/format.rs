@@ -1,4 +1,5 @@
-//! Python's `%` and `str.format`. MiniJinja formats each field, after its value has been converted as Python does.
+//! Implements Python's `%` formatting and `str.format`. Each value is converted by Python's rules,
+//! and then formatted by MiniJinja.
 
 use minijinja::Error;
 use minijinja::formatting::{FormatStyle, format};

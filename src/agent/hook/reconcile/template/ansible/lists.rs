@@ -1,4 +1,4 @@
-//! Filters for lists.
+//! Implements Ansible's and Jinja's list filters, such as `flatten`, `union`, `map` and `sort`.
 
 use std::sync::Arc;
 
@@ -75,8 +75,8 @@ fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, 
     Ok(operation(&left, &right).into_iter().collect())
 }
 
-/// Returns the first collection in `seen` that equals `item`, or else `item`. This makes equal mappings hash equally,
-/// although MiniJinja's hash depends on their key order.
+/// Deduplicates collections: returns an equal collection from `seen`, or else `item` itself. Sets
+/// need this, because MiniJinja hashes equal mappings differently if their key order differs.
 fn intern(item: Value, seen: &mut Vec<Value>) -> Value {
     if !python::is_collection(&item) {
         return item;

@@ -1,4 +1,5 @@
-//! Filters for mappings.
+//! Implements Ansible's and Jinja's mapping filters, such as `combine`, `dict2items` and
+//! `dictsort`.
 
 use minijinja::Error;
 use minijinja::value::Value;

@@ -118,7 +118,8 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // Make `is string` false for the undefined result of `x if false`, which `invoke` turns into an empty string.
+            // Make `(x if false) is string` false. Check for the undefined operand here, because
+            // `invoke` turns it into an empty string.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)

@@ -56,7 +56,8 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
     }
 }
 
-/// Quotes one word for a shell. A line break still needs `| safe`: in a crontab or a unit, it ends the line even in quotes.
+/// Quotes one word for a shell. A value with a line break still needs `| safe`, because crontabs
+/// and systemd units end the line there even inside quotes.
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);

@@ -141,7 +141,8 @@ struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Takes the arguments of a call and its callee, and returns the arguments in reverse order, for `UnpackList`.
+/// Prepares a call's arguments, and returns them reversed for `UnpackList`. `operands` holds the
+/// arguments followed by the callee.
 fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut arguments = operands.into_values();
     let is_macro = arguments

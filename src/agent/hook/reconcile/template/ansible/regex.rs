@@ -161,8 +161,8 @@ impl<'a> Matches<'a> {
     }
 
     fn find_next(&mut self, state: &mut State) -> Result<Option<Match<'a>>, Error> {
-        // Force progress only after an empty match, because Python, unlike Rust, allows an empty match right after
-        // a non-empty one.
+        // After an empty match, add `(?!\G)` so that the search advances. Do not add it otherwise:
+        // Python, unlike Rust, allows an empty match right after a non-empty match.
         let regex = if self.was_empty {
             compile(state, &format!(r"(?:{})(?!\G)", self.pattern))?
         } else {

@@ -1,4 +1,4 @@
-//! String filters.
+//! Implements Ansible's and Jinja's string filters, such as `comment`, `indent` and `quote`.
 
 use minijinja::Error;
 use minijinja::value::Value;

@@ -51,7 +51,8 @@ impl<'c, 's> Code<'c, 's> {
         Some(producer)
     }
 
-    /// Returns the right operand of the operator at `pc` if it is a literal. A literal branch of `or` or `else` does not count.
+    /// Returns the right operand of the operator at `pc` if it is a literal. Returns `None` if the
+    /// literal is only one branch of the operand, as in `a + (b or 1)`.
     pub(super) fn find_last_literal(self, pc: u32) -> Option<&'c Value> {
         self.count_operands(pc.checked_sub(2)?)?;
         self.constant(pc - 1)
@@ -117,7 +118,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns whether an instruction ends the first `x` of `x and x | bool` or `x and x != 'false'`.
+    /// Returns whether the expression that ends at `pc` only tests that a value is present. An
+    /// example is the first `x` in `x and x | bool`, or in `x and x != 'false'`.
     fn is_presence_test(self, pc: u32) -> bool {
         use Instruction as I;
 

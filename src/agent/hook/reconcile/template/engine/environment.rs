@@ -57,7 +57,8 @@ pub(super) fn adapt(engine: &mut Environment<'_>, input: &Input<'_>, names: &Nam
         engine.add_global("host", input.host.to_value());
     }
 
-    // Reject undefined conditions as Ansible does, unless the template reads keys: `if get(KEY)` tests for a missing key.
+    // Make an undefined value in a condition an error, as Ansible does. Exempt templates that read
+    // keys, because they use `if get(KEY)` to test for a missing key.
     if input.options.is_ansible && !reads_keys(names) {
         engine.set_undefined_behavior(UndefinedBehavior::Strict);
     }

@@ -1,6 +1,7 @@
-//! The type mistakes of the current rendering, and their messages.
+//! Collects the type mistakes that are found during a rendering, and defines their messages.
 //!
-//! They are thread-local, because MiniJinja passes no context when it reads the items of a value.
+//! The findings are thread-local, because MiniJinja passes no context when it reads the items of a
+//! value.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -69,8 +69,9 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Returns the operands without their safe marks. If its pattern were marked safe, `replace` would reject an input
-/// with line breaks, even when the template calls it to remove them.
+/// Returns the operands of `replace` without their "safe" flags. With a safe pattern, `replace`
+/// would reject an input that has line breaks, even when the template is removing those line
+/// breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -41,8 +41,8 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// Checking whether mapping order affects the output needs a second rendering. The result of that check is cached
-/// for a rendering that reads this many keys or produces this many bytes.
+/// The thresholds for a large rendering, in keys read or bytes produced. A large rendering caches
+/// whether mapping order affects its output, because that check takes a second rendering.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 

@@ -1,4 +1,5 @@
-//! The order of mappings. A hook without `strict` sorts them by key, so that an upgrade from 0.3.0 changes no file.
+//! Sorts mappings by key for default-syntax templates without `strict`, so that an upgrade from
+//! 0.3.0 changes no file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -85,7 +86,8 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step` without counting its iteration over mappings as a dependency on their order.
+/// Runs `step`, and discards any finding that it iterated over a reordered mapping. Use this for
+/// operations that do not depend on the order.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();

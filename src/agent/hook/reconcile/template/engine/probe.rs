@@ -24,7 +24,8 @@ pub(super) struct Mode {
     pub(super) options: Options,
     /// Whether literal and parsed mappings are sorted by key; see `order`.
     pub(super) sorts_mappings: bool,
-    /// Whether the template has Ansible's syntax and also reads keys; see `line_breaks`.
+    /// Whether to track which line breaks are safe to print; see `line_breaks`. Set for Ansible
+    /// templates that read keys or environment variables.
     pub(super) marks_line_breaks: bool,
 }
 
@@ -172,7 +173,8 @@ impl Probe<Check> {
             let unset = variable.filter(|name| state.lookup(name).is_none());
             condition.required.as_ref().or(unset)
         } else if is_function(value) {
-            // Treat a built-in function as undefined, because `if debug` means a variable but resolves to the function.
+            // Treat a built-in function as undefined. In `if debug`, the author means a variable,
+            // but the name resolves to the function `debug`.
             variable
         } else {
             None

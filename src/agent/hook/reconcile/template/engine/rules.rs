@@ -117,7 +117,9 @@ impl Rules {
                 return require_number(count);
             }
 
-            // Allow the padding idiom `'0' * width` in a template. Treat a key's value as a number even with a unit (`512M`).
+            // Decide whether the string was meant as a number. A key's value counts even with a
+            // unit, as in `512M`. A `'0'` from the template does not, because `'0' * width` is a
+            // padding idiom.
             let is_quantity = |written: &str| {
                 if is_from_key(text) {
                     is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
@@ -135,8 +137,9 @@ impl Rules {
 
     pub(super) fn check_equality(self, left: &Value, right: &Value) -> Checked {
         for (text, other) in pair_texts(left, right) {
-            // Report comparing a number with a key's value even if the value is not numeric, because key values are
-            // always strings. A field of a parsed document may have either type.
+            // Report any comparison of a key's whole value with a number, because that value is
+            // always a string. Report other strings only if they look numeric, because a field of a
+            // parsed document may have either type.
             if other.is_number() && (self.is_text(text, is_number) || trace::is_key_value(text)) {
                 return self.report(Mistake::NumberComparison, text);
             }
@@ -388,7 +391,8 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether a string that is not from a key starts or ends with a non-digit, as in `major + '.'` or `'-1'`.
+/// Returns whether a string starts or ends with a non-digit, which suggests deliberate
+/// concatenation, as in `major + '.'` or `major + '-1'`. Strings from keys never count.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();

@@ -178,8 +178,8 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps a collection in [`Guarded`] if it has unsupported items.
-    /// Otherwise, `syntax: ansible` gets a mutable collection.
+    /// Wraps a collection in [`Guarded`] if it has unsupported items. Otherwise returns the
+    /// collection itself, made mutable under `syntax: ansible`.
     fn guard<'t>(
         &self,
         collection: Value,

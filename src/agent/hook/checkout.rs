@@ -1,6 +1,7 @@
-//! Hooks as `etcdctl render` uses them: rendered into a directory on a machine other than the target host.
+//! Loads hooks for `etcdctl render`, and writes their rendered files to an output directory.
 //!
-//! That machine may lack the host's users, so `user` and `owner` have no effect. The owners of the hook files do not matter.
+//! The command runs on a machine that may lack the target host's users, so the `user` and `owner`
+//! settings are ignored. The ownership of the hook files is not checked either.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
-//! Running one command until it has ended.
+//! Runs a hook's command as a child process, and terminates it on timeout or shutdown.
 //!
-//! Each command leads its own process group, so that a timeout also kills its children. Its output goes to the
-//! stdout and stderr of this process.
+//! Each command leads its own process group, so that a timeout also kills its children. The
+//! command's output goes to the stdout and stderr of this process.
 
 use std::ffi::OsString;
 use std::fmt;

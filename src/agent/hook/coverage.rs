@@ -1,4 +1,5 @@
-//! Tracking of which watched keys a hook's user may read. A key that is absent from a partial listing may still exist.
+//! Tracks which of a hook's watched keys its etcd user may read, so that unreadable keys are not
+//! mistaken for deleted keys.
 
 use std::collections::BTreeSet;
 
@@ -12,23 +13,27 @@ use crate::fleet::rollout::Gap;
 pub(crate) enum Coverage {
     #[default]
     Whole,
-    /// In v3, the keys below the hook's key; the key itself is not readable. This is the usual permission.
+    /// Only the descendants of the watched v3 key are readable. This is the usual case, which
+    /// results from a permission for the prefix `key/`.
     Prefix,
-    /// In v3, the keys below the hook's key; the key itself is readable only in a separate request.
+    /// Only the descendants of the watched v3 key are listed. The key itself is readable too, but
+    /// not in the same range request.
     Below,
-    /// In v3, only the hook's key.
+    /// Only the watched v3 key is readable, without its descendants.
     Own,
-    /// In v2, a subset of the keys below the hook's key.
+    /// Some descendants of the watched v2 key may be unreadable.
     Part,
 }
 
 impl Coverage {
-    /// Returns whether permissions hide keys in a way that warrants a warning. The usual v3 prefix permission does not.
+    /// Returns whether to warn about unreadable keys. `Prefix` needs no warning, because it is the
+    /// usual v3 permission.
     pub(super) fn is_partial(self) -> bool {
         !matches!(self, Self::Whole | Self::Prefix)
     }
 
-    /// Converts the coverage to the `Gap` with which rollouts describe unreadable keys. Returns `None` if all are readable.
+    /// Returns which keys are unreadable, in the form that rollouts use, or `None` if all keys are
+    /// readable.
     pub(super) fn to_gap(self) -> Option<Gap> {
         match self {
             Self::Whole => None,

@@ -1,6 +1,7 @@
-//! Putting a hook on hold when its cluster is replaced by a cluster that lacks the keys it has rendered.
+//! Pauses ("holds") a hook when its cluster is replaced and the new cluster lacks the hook's keys.
 //!
-//! Reinstalled members form a new, empty cluster. Rendering from it would overwrite production files with defaults.
+//! Reinstalled members form a new, empty cluster. Rendering from it would overwrite production
+//! files with defaults. `etcdctl hook accept` releases the hook.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -10,7 +11,7 @@ use super::notify::Notify;
 use super::status::{self, Hold};
 use crate::host::atomic_file;
 
-/// The extension of the file in which `hook accept` names the cluster to follow.
+/// The extension of the file in which `etcdctl hook accept` records the accepted cluster's ID.
 pub(super) const ACCEPT: &str = "accept";
 
 /// The reason why `hook accept` has failed.

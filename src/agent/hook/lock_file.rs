@@ -1,4 +1,5 @@
-//! Lock files that only their owner can open. `flock` needs no more than read access, so any reader could block a hook.
+//! Creates lock files that only their owner can open. `flock` needs only read access, so a
+//! world-readable lock file would let any user block a hook.
 
 use std::fs::{self, File, Metadata, TryLockError};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};

@@ -1,4 +1,6 @@
-//! Warnings, in the log and the status, about keys that a running hook cannot see.
+//! Warns in the log and the hook's status when a running hook misses keys: they are unreadable,
+//! have unusable names, or are misplaced. A misplaced key is in the other keyspace (v2 or v3), or
+//! differs by a leading slash.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -97,7 +99,8 @@ impl Drop for Lookout {
 }
 
 impl Reporter {
-    /// Searches periodically under the other API and with a different leading slash, whenever the hook has no keys.
+    /// Searches periodically for misplaced keys while the hook has no keys. Tries the other
+    /// keyspace, and the key with its leading slash added or removed.
     async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
         while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
             let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
@@ -122,7 +125,8 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Pause between searches, because keys used as a work queue become empty very often.
+            // Limit the rate of searches, because a directory that serves as a work queue becomes
+            // empty very often.
             sleep(SEARCH_AFTER).await;
         }
     }

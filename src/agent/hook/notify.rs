@@ -74,8 +74,8 @@ impl Notify {
         }
     }
 
-    /// Records that a watch has finished starting: it either knows its start index and cannot miss a change, or has failed.
-    /// Sends READY=1 to systemd once all watches have finished starting.
+    /// Records that a watch has finished starting, which means that it knows its start index (and
+    /// so cannot miss a change) or has failed. Sends `READY=1` to systemd after the last watch.
     pub(super) fn mark_started(&self, name: &str) {
         let mut missing = self.missing.borrow_mut();
         if missing.remove(name) && missing.is_empty() {

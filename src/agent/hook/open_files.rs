@@ -1,12 +1,12 @@
-//! The limit on open files: raised for the hooks, and unchanged for their commands.
+//! Raises the open-file limit of the hook process, while its commands keep the original limit.
 
 use std::fs;
 use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The number of descriptors that must remain free under the original open-file limit for it to be restored during a spawn.
-/// The spawn itself and concurrent file writes need them.
+/// The number of file descriptors reserved for a spawn and for concurrent file writes. The original
+/// limit is restored during a spawn only if it leaves this many descriptors free.
 const SPARE: rlim_t = 256;
 
 /// The soft limit before it was raised.

@@ -100,8 +100,8 @@ impl HookPlan {
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
     }
 
-    /// Returns a copy of the plan for starting the hook. If the hook is stored in a key and was edited, the copy is adjusted
-    /// to inherit the rollout and rollback settings of the last good definition.
+    /// Returns the plan to start the hook with. After an edit of a hook that is defined in a key,
+    /// this plan inherits the rollout and rollback settings of the last definition that succeeded.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 

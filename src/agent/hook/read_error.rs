@@ -25,7 +25,7 @@ impl From<v3::Error> for ReadError {
 }
 
 impl ReadError {
-    /// Returns the text of the error, with the remedy if the hook lacks a user or a permission for its v3 keys.
+    /// Formats the error. For missing v3 credentials or permissions, adds advice on how to fix it.
     pub(crate) fn explain(&self, subject: &Subject) -> String {
         let (kind, key, flag) = if subject.recursive {
             let prefix = format!("{}/", subject.key.trim_end_matches('/'));

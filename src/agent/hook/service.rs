@@ -52,13 +52,16 @@ pub(crate) async fn run_watch(
     }
 }
 
-/// Runs hooks until shutdown. A failing hook does not stop the others. Must be called in a `LocalSet`.
+/// Runs hooks until shutdown. A failing hook does not stop the others. Must be called in a
+/// `LocalSet`.
 ///
-/// Hooks defined in keys use `verified_client`, which never falls back to an unverified endpoint.
+/// Hooks defined in keys use `verified_client`, which connects only to endpoints that prove the
+/// server's identity (the Unix socket, or TLS with a CA).
 ///
 /// # Errors
 ///
-/// The hook's own error if `set` names exactly one hook; [`RunError::Lost`] if a hook's task panicked.
+/// The hook's own error if `set` names exactly one hook; [`RunError::Lost`] if a hook's task
+/// panicked.
 pub(crate) async fn run_hooks(
     set: HookSet,
     mut hooks: LoadedHooks,
@@ -153,7 +156,7 @@ async fn report_removed(set: &HookSet, client: &Arc<Client>) {
     }
 }
 
-/// A hook that runs, or that a failure has stopped.
+/// A started hook. The entry remains after a failure has stopped the hook.
 struct RunningHook {
     hook: Hook,
     stage: watch::Sender<Stage>,
@@ -167,7 +170,8 @@ struct RunningHook {
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // Let a hook defined in a key finish its current change, unless the next version takes over all of its files.
+        // A state hook defined in a key must finish its current change, including any rollback. It
+        // may stop sooner only if the next version writes all of the same files.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()
@@ -195,7 +199,8 @@ struct Service {
     /// Whether the error of a hook ends the process.
     is_single: bool,
     connection: Connection,
-    /// The connection for hooks defined in keys, which uses only verified endpoints.
+    /// The connection for hooks defined in keys. It uses only endpoints that prove the server's
+    /// identity.
     verified: Connection,
     key_hooks: KeyHooks,
     notify: Rc<Notify>,
@@ -207,7 +212,7 @@ struct Service {
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
-    /// The signal that wakes the task which unregisters this host from rollouts that it no longer takes part in.
+    /// Wakes the background task that unregisters this host from obsolete rollouts.
     leaving: Rc<tokio::sync::Notify>,
 }
 
@@ -285,7 +290,8 @@ impl Service {
         self.key_hooks.report(&self.notify, is_settled);
     }
 
-    /// Reports a hook whose definition failed to load as failing, unless its previous version is still running.
+    /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing
+    /// if a previous version of the hook is still running.
     fn refuse(&mut self, name: String) {
         let is_local = HookDirectory::has_file(&self.set.directory, &name);
         let source = if is_local {
@@ -418,8 +424,8 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether `hook` must wait because a removed hook that writes the same file is still stopping, as after a rename.
-    /// Applies only to hooks defined in keys.
+    /// Returns whether a removed hook is still stopping and writes one of the same files as `hook`,
+    /// as happens after a rename. If so, `hook` must wait. Applies only to hooks defined in keys.
     fn awaits_files(&self, hook: &Hook) -> bool {
         let mut busy = self
             .running

@@ -1,4 +1,4 @@
-//! The hook files that a process runs, and when to read them again.
+//! Loads the hook files that this process runs, and detects when they need reloading.
 
 use std::collections::BTreeMap;
 use std::io;

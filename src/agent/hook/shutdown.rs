@@ -21,11 +21,11 @@ pub(super) enum Stage {
     Running,
     /// The hook was removed or replaced. It finishes its current change, including any rollback, but starts no new change.
     Retiring,
-    /// No more commands are started; those that run may finish.
+    /// No new commands start, but running commands may finish.
     Stopping,
-    /// Commands that run get SIGTERM.
+    /// Running commands get SIGTERM.
     Terminating,
-    /// Commands that run get SIGKILL.
+    /// Running commands get SIGKILL.
     Killing,
 }
 

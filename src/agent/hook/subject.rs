@@ -1,4 +1,5 @@
-//! The keys that a hook follows. This module does no I/O.
+//! Defines `Subject`, the key or subtree that a hook watches, and normalizes user-supplied keys.
+//! This module does no I/O.
 
 use std::fmt;
 

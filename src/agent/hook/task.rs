@@ -46,7 +46,7 @@ pub(super) struct HookTask {
     pub(super) connection: Connection,
     pub(super) stage: watch::Receiver<Stage>,
     pub(super) notify: Rc<Notify>,
-    /// The signal that wakes the task which unregisters this host from rollouts that it no longer takes part in.
+    /// Wakes the background task that unregisters this host from obsolete rollouts.
     pub(super) leaving: Rc<tokio::sync::Notify>,
     pub(super) print: PrintLine,
 }

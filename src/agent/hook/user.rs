@@ -1,4 +1,4 @@
-//! The users of this host: running a command as another user, and the owners of files.
+//! Looks up local users and groups, to run commands as another user and to set file ownership.
 
 use std::ffi::OsString;
 use std::fmt;

@@ -177,8 +177,11 @@ pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
 
-/// Returns the widest range that the user may read: the watched key and its descendants, only the descendants, or only
-/// the key. For example, permission for the prefix `/a/` covers neither `/a` nor `/a-b`, which sorts between the two.
+/// Returns the widest range that the user may read: the watched key with its descendants, only the
+/// descendants, or only the key.
+///
+/// A single range from `/a` through its descendants also contains siblings such as `/a-b`.
+/// Permission for the prefix `/a/` covers neither `/a` nor those siblings.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
@@ -236,9 +239,11 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
     }
 }
 
-/// Polls until the user's readable range changes, because the server does not end a watch when a permission is granted.
+/// Polls until the user's readable range differs from `known`, then returns an error that ends the
+/// watch. Polling is needed because the server does not end a watch when a permission is granted.
 ///
-/// If `known` is full coverage or the usual prefix permission, polling stops after the first successful check.
+/// If `known` is `Whole` or `Prefix`, one check that finds no difference is enough. The future then
+/// never completes.
 async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Coverage) -> Error {
     loop {
         tokio::time::sleep(RECHECK_AFTER).await;

@@ -1,4 +1,4 @@
-//! A watch of a hook's keys in either API.
+//! Wraps v2 and v3 watches in one type, so that hooks handle both APIs in the same way.
 
 use std::sync::Arc;
 

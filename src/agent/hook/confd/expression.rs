@@ -1,4 +1,4 @@
-//! The expressions of Go templates.
+//! Parses the expression inside a Go template's `{{ }}` action, for translation to Jinja.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -40,7 +40,7 @@ enum Token {
     /// A name, a number, `.Field`, `$variable`, or `.`.
     Word(String),
     Mark(&'static str),
-    /// White space: `x .y` is two operands, `x.y` one.
+    /// White space, which is significant: `x .y` is two operands, while `x.y` is a field access.
     Space,
 }
 

@@ -9,7 +9,7 @@ use Kind::{Other, Pair, Pairs, SortedPairs, Text, Texts};
 pub(super) enum Kind {
     Pair,
     Pairs,
-    /// The result of `sortKVByLength`, which has a type of its own in confd.
+    /// The result of `sortKVByLength`. Unlike `Pairs`, such a list can be reversed in confd.
     SortedPairs,
     Text,
     Texts,

@@ -1,4 +1,5 @@
-//! The functions of confd and of Go templates that read no keys. Jinja's built-in equivalents differ in edge cases.
+//! Implements the confd and Go template functions that do not read keys, such as `split` and
+//! `printf`. Jinja's built-in equivalents cannot be used, because they differ in edge cases.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -17,7 +18,8 @@ const SEQUENCE_MAX: i64 = 100_000;
 
 /// Calls the confd or Go template function `name`.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
-    // Allow control characters, such as line breaks, in the result only if they come from the template, not from a value.
+    // Mark a result as safe to print if its control characters, such as line breaks, come from the
+    // template itself. Control characters from a key's value must not become safe.
     let to_value = |text: String| {
         if find_control(&text).is_some() && arguments.iter().all(is_clean) {
             Value::from_safe_string(text)
@@ -112,7 +114,8 @@ fn make_text(name: &str, arguments: &[Value]) -> Result<String, Error> {
         }
         ("base", [x]) => base(text(x)?).to_owned(),
         ("dir", [x]) => dir(text(x)?),
-        // Keep a character whose upper case has several characters, because Go only maps one to one.
+        // Leave characters such as `ß` (upper case `SS`) unchanged, because Go maps each character
+        // to exactly one character.
         ("toUpper", [x]) => {
             let upper = |letter: char| letter.to_uppercase().to_string().parse().unwrap_or(letter);
             text(x)?.chars().map(upper).collect()

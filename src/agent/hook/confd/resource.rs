@@ -243,7 +243,8 @@ impl Resource {
         keys
     }
 
-    /// Returns an error message if a key of the resource is hidden, so that watching its ancestor in `hook_keys` misses it.
+    /// Returns an error message if the hook would miss one of the resource's keys. This happens if
+    /// the key is hidden (a v2 name starting with `_`) and `hook_keys` has only its ancestor.
     fn find_hidden_key(&self, hook_keys: &[String], api: Api) -> Option<String> {
         self.full_keys().find_map(|key| {
             let root = hook_keys.iter().find(|root| is_within(&key, root))?;

@@ -28,7 +28,8 @@ enum Block {
     #[default]
     Whole,
     If,
-    /// An `else if` that declares a variable: a block inside `else`, closed together with it.
+    /// An `else if` that declares a variable. It becomes an `if` nested in an `else`, so a single
+    /// Go `end` closes both blocks.
     ElseIf,
     For,
     Macro,
@@ -39,7 +40,8 @@ enum Block {
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable. `None` marks a list that is unusable because confd reorders it in place.
+    /// The Jinja code for each Go variable. `None` forbids further use of a variable whose list
+    /// confd would have sorted or reversed in place, which the translation does not imitate.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
@@ -49,7 +51,8 @@ struct Scope {
 #[derive(Default)]
 struct Translation {
     writer: Writer,
-    /// The inactive output buffer. It holds the macro definitions, and is swapped with `writer` while a macro is written.
+    /// The output buffer for macro definitions. It is swapped with `writer` while a macro is being
+    /// written.
     parked: Writer,
     scope: Scope,
     outer: Vec<Scope>,
@@ -57,7 +60,8 @@ struct Translation {
     names: HashMap<String, usize>,
     /// The name of the Jinja macro for each template declared with `define`.
     macros: HashMap<String, String>,
-    /// The variables that are reassigned with `=`. They become Jinja namespaces, so that assignments in a loop outlive it.
+    /// The variables that are reassigned with `=`. They are stored in Jinja namespace objects,
+    /// because a plain assignment inside a Jinja loop is lost when the loop ends.
     mutable: HashSet<String>,
     line: usize,
     remarks: Vec<Remark>,
@@ -131,7 +135,8 @@ impl Translation {
             self.macros.insert(name.to_owned(), jinja_name);
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            // A declaration needs no special case: `$x :=` records `x :`, which matches no variable.
+            // A declaration (`$x := ...`) also gets here. That is harmless, because it inserts the
+            // name `x :`, which matches no variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -370,7 +375,8 @@ impl Translation {
         }
     }
 
-    /// Forbids later uses of a list that confd reorders in place. Returns false if such uses cannot be ruled out.
+    /// Marks the variable that holds `list` as unusable, because confd reorders the list in place
+    /// and the translation does not. Returns false if the template could still read the list later.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

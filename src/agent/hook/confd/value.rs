@@ -1,4 +1,5 @@
-//! The values of converted templates, with Go's types: nothing is converted implicitly.
+//! Type checks and conversions for the values in converted confd templates. As in Go, a value of
+//! the wrong type is an error and is never converted implicitly.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! The object `confd` of a converted template: the keys as confd sees them, and its functions.
+//! Implements the `confd` object, through which a converted template calls confd's functions.
 //!
-//! As in confd, a template sees only keys that have a value and are below the resource's `keys`. The resource's prefix is
-//! stripped from their names.
+//! As in confd, a template sees only keys that have a value and are below the resource's `keys`.
+//! The resource's prefix is stripped from their names.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl View {
         Some(Pair { key, value })
     }
 
-    /// Looks a key up by its exact text: `a` and `/a/` are not `/a`.
+    /// Looks up a key by its exact spelling, so neither `a` nor `/a/` finds the key `/a`.
     fn get(&self, key: &str) -> Option<Pair> {
         let node = self.tree.find(&clean(&format!("{}/{key}", self.prefix)))?;
         self.to_pair(node).filter(|pair| *pair.key == *key)

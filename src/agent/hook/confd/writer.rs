@@ -4,8 +4,9 @@ use crate::agent::hook::reconcile::template::text::find_control;
 
 /// An output buffer for literal text and Jinja tags.
 ///
-/// To preserve the layout, white space that Go trims is written with a Jinja trim marker. It is dropped instead if
-/// the marker would also trim significant white space.
+/// White space that the Go template trims is kept for readability, next to a Jinja trim marker
+/// (`-`). If the marker would also trim white space that belongs in the output, both the marker and
+/// the trimmed white space are omitted.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,
@@ -53,7 +54,8 @@ impl Writer {
         self.follows_tag = true;
     }
 
-    /// Keeps a final `{` from forming a tag with what follows.
+    /// Escapes a trailing `{` in the output, so that it cannot combine with the next text into a
+    /// Jinja tag.
     fn escape_brace(&mut self) {
         if self.out.ends_with('{') {
             self.out.push_str("{ '{' }}");

@@ -29,13 +29,16 @@ const ATTEMPTS_MAX: usize = 6;
 /// The data from which changes are recovered after a gap in the event history.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The v2 events still in the history, up to the listing's index. Their keys are excluded from the listing's changes.
+    /// The missed v2 events that are still in the member's history, up to the listing's index. The
+    /// listing reports no changes for their keys, to avoid duplicates.
     pub(super) events: Vec<Item>,
-    /// Whether the listing excludes v3 keys for which a change newer than the listing has already been handled.
+    /// Whether `listing.exempt` has every v3 key for which the hook already handled a change newer
+    /// than the listing.
     pub(super) exempts_ahead: bool,
 }
 
-/// Lists the keys for comparison with the ledger. Unreadable keys are excluded, so that they do not appear deleted.
+/// Lists the keys, for comparison with the handled versions in `ledger`. Unreadable keys are
+/// excluded from the comparison, so that they do not appear deleted.
 pub(super) async fn list(
     client: &Client,
     subject: &Subject,
@@ -45,8 +48,10 @@ pub(super) async fn list(
     exempt_unreadable(client, subject, ledger, listing).await
 }
 
-/// Reads the changes missed in a history gap. `oldest` is the oldest index that the member retains, if known.
-/// Returns `None` if that revision has been compacted in the meantime.
+/// Reads the changes that the watch missed because the member discarded part of its history.
+///
+/// `oldest` is the oldest index or revision that the member retains, if known. Returns `None` if a
+/// v3 compaction has since removed `oldest` too.
 pub(super) async fn read(
     client: &Arc<Client>,
     subject: &Subject,
@@ -74,9 +79,9 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The replay can time out if the user may no longer read an event that it waits for. Fall back to
-                        // exempting the keys whose handled version is newer than the listing. Their commands run again, but
-                        // not with the listing's older values.
+                        // The replay times out if an expected event is no longer readable. In that
+                        // case, exclude the keys whose handled version is newer than the listing.
+                        // Their commands will run again, but never with the listing's older values.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -108,8 +113,8 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the keys of the already handled v3 changes after revision `reached`. Replays the history to find them,
-/// because the ledger does not record deleted keys.
+/// Returns the v3 keys that have an already handled change after revision `reached`. Finds them by
+/// replaying the history, because the ledger does not record deleted keys.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -134,7 +139,8 @@ async fn read_keys_ahead(
     Ok(keys)
 }
 
-/// Lists the keys for [`Listing::missed`], exempting any missing key whose removal the watch may still deliver.
+/// Lists the keys, so that [`Listing::missed`] can find changes that the watch skipped for lack of
+/// permission. A deleted key is excluded if the watch may still deliver its removal.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,
@@ -188,7 +194,8 @@ async fn exempt_unreadable(
     Ok(listing)
 }
 
-/// Reads the v2 events up to `until` that the member still has, and returns them with the index at which they begin.
+/// Reads the v2 events that the member still retains, up to index `until`. Returns the index from
+/// which the history could be read, and the events.
 async fn read_rest(
     client: &Arc<Client>,
     subject: &Subject,

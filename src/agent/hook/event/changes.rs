@@ -19,7 +19,8 @@ pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     pub(super) index: u64,
     pub(super) warnings: Warnings,
-    /// The keys of the omitted changes, each with whether the key exists afterwards.
+    /// The keys of the changes that were skipped because the key name is unusable. The flag is true
+    /// for a put and false for a delete.
     pub(super) omitted: Vec<(Bytes, bool)>,
 }
 

@@ -1,11 +1,14 @@
-//! The record of handled changes. This module does no I/O.
+//! Tracks which changes an event hook has handled. This module does no I/O.
 //!
-//! A change's *position* is its v2 index or v3 revision. The ledger records the position up to which every change is
-//! handled, the later positions that were handled out of order, and the last handled version of each existing key. After
-//! a gap in the event history, comparing these versions with the current keys shows what changed and what was removed.
+//! A change's *position* is its v2 index or v3 revision. The ledger records:
 //!
-//! A v3 revision may have several events, each numbered by its *place*. Until the whole revision is handled, the ledger
-//! records the places of its handled events.
+//! - The position up to which every change is handled.
+//! - Later positions that were handled out of order.
+//! - The last handled version of each existing key. After a gap in the event history, comparing
+//!   these versions with the current keys reveals the missed changes and removals.
+//!
+//! A v3 revision may have several events. An event's *place* is its number within the revision.
+//! Until the whole revision is handled, the ledger records the places of its handled events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -75,7 +78,7 @@ pub(crate) struct Ledger {
     places: BTreeSet<(u64, u64)>,
     /// The number of pending changes at each index. Changes found by a single listing share an index.
     open: BTreeMap<u64, usize>,
-    /// The highest index that was accepted for handling or skipped.
+    /// The highest index seen so far, whether its change is pending, handled or skipped.
     taken: u64,
     known: KnownKeys,
     /// The ID of the cluster that the ledger's indices belong to, if known.
@@ -166,7 +169,8 @@ impl Ledger {
         self.known.extend(kept);
     }
 
-    /// Returns whether keys from a previous cluster may remain. Only a listing can show which of them are gone.
+    /// Returns whether some known keys may date from a previous cluster. If so, the caller must
+    /// list the keys to learn which of them still exist.
     pub(crate) fn has_keys_of_another(&self) -> bool {
         self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
@@ -200,7 +204,7 @@ impl Ledger {
         &self.known
     }
 
-    /// Returns the last position that was accepted for handling or skipped.
+    /// Returns the highest position seen so far, whether its change is pending, handled or skipped.
     pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
@@ -284,9 +288,11 @@ impl Ledger {
         is_changed
     }
 
-    /// Returns an update that records the parent directory of a removed v2 key, if the directory is watched but not yet known.
+    /// Returns an update that adds the parent directory of a removed v2 key to the known keys.
+    /// Returns `None` if the directory is already known or is not watched.
     ///
-    /// An implicitly created directory has no event, so once it is empty, a listing would otherwise report it as new.
+    /// v2 creates parent directories without an event. Without this update, a later listing would
+    /// report the emptied directory as new.
     pub(crate) fn unknown_parent(&self, change: &Change, subject: &Subject) -> Option<KeyUpdate> {
         let watched = &subject.key;
         let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {

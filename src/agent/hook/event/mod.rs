@@ -1,4 +1,4 @@
-//! Event hooks: one command for each change.
+//! Runs event hooks and `exec-watch`, which execute a command for each change of the watched keys.
 
 mod catch_up;
 mod changes;

@@ -31,7 +31,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Rules {
     /// The number of commands that may run at once.
     pub(crate) concurrency: usize,
-    /// The time without further changes of a key before its latest change runs; zero to run every change.
+    /// The time for which a key must stay unchanged before the command runs for its latest change.
+    /// Zero runs the command for every change.
     pub(crate) debounce: Duration,
     /// The number of times a failed command is run again.
     pub(crate) retries: u32,
@@ -71,7 +72,8 @@ pub(crate) struct Job {
 /// The queue's decision after a command has ended: the change is handled, has failed, or will be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Completion {
-    /// The command succeeded, which handles all changes debounced into this run. The caller must call [`Queue::settle`].
+    /// The command succeeded for these changes, which debouncing may have merged into one run. The
+    /// caller must call [`Queue::settle`].
     Handled(Vec<Item>),
     /// The last attempt failed. The caller decides whether these changes count as handled.
     Failed(Vec<Item>),
@@ -248,8 +250,8 @@ impl Queue {
         self.by_key.get(key)?.front()
     }
 
-    /// Returns whether `entry` must wait for an older change of an ancestor directory or, if `key` is a directory,
-    /// of a descendant.
+    /// Returns whether `entry` must wait for an older change of a related key. Every entry waits
+    /// for its ancestors, and a directory's entry also waits for its descendants.
     fn is_behind(&self, key: &str, entry: &Entry) -> bool {
         let above = key.match_indices('/').skip(1).map(|(end, _)| &key[..end]);
         let is_older =

@@ -60,7 +60,8 @@ impl Listed {
     /// Returns whether the node is unchanged since its last handled version, `known`.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // Accept a later known index, because the directory may have been recorded when a child was removed.
+            // Compare with `<=`, because a directory may have been recorded with the index of a
+            // child's removal, which is later than the directory's own index.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
@@ -187,10 +188,12 @@ impl Listing {
             .collect()
     }
 
-    /// Returns the keys that are unchanged from `known`, which was recorded against a previous store.
+    /// Returns the keys that have not changed although the store was replaced. `known` holds their
+    /// versions in the previous store.
     ///
-    /// In a store restored from a backup, the same value at an earlier index counts as unchanged. In an unrelated store,
-    /// equal indices may be a coincidence, so the digests must match too.
+    /// Normally both the index and the value digest must match, because equal indices in unrelated
+    /// stores may be a coincidence. After a restore from a backup, the same value at an earlier
+    /// index also counts as unchanged.
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
@@ -223,7 +226,8 @@ impl Listing {
         items
     }
 
-    /// Returns a `get` change for each key that a watch starting after index `handled` will not report.
+    /// Returns a `get` change for each key that is unchanged since index `handled`. The watch
+    /// reports the other keys.
     pub(super) fn unchanged(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {

@@ -1,7 +1,7 @@
-//! Keeping the state file up to date without blocking on the disk.
+//! Writes an event hook's state file in the background, so that the hook never blocks on the disk.
 //!
-//! While one write is in progress, lines for the next one are collected. A change stays in the queue until the
-//! write that contains it is done, so a killed process has lost at most the changes in the queue.
+//! Lines that arrive during a write are batched into the next write. A change stays queued until it
+//! is recorded on disk, so a crash loses only the progress of the queued changes.
 
 use std::io;
 use std::time::Duration;

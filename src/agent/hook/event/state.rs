@@ -1,15 +1,22 @@
 //! The state file of an event hook, which records the handled changes across restarts.
 //!
-//! One JSON object per line. The first line names the subject, the second the cluster, the index up to which every
-//! change is handled and the positions above it, then there is one line per existing key. This part is written to a
-//! new file, synced, and renamed over the old one. Each handled change appends a line, synced before the
-//! change leaves the queue. An incomplete last line was never synced and is ignored.
+//! The file has one JSON object per line. It begins with a snapshot:
 //!
-//! A key's line is followed by the digest of its value, as `{"key":"xxh3:DIGEST"}`. This form survives a downgrade,
-//! because earlier releases reject unknown fields but skip a key without `at`.
+//! 1. A header that names the watched key.
+//! 2. The cluster ID, the index up to which every change is handled, and any later indices that
+//!    were handled out of order.
+//! 3. One line per existing key.
 //!
-//! A v3 watch uses format 2, in which indices are revisions, `places` lists the handled events of partly handled revisions,
-//! and `gone` is not recursive.
+//! The snapshot is written to a new file, synced, and renamed over the old file. Each handled
+//! change then appends a line, which is synced before the change leaves the queue. An incomplete
+//! last line was never synced and is ignored.
+//!
+//! A key's line is followed by the digest of its value, as `{"key":"xxh3:DIGEST"}`. This form
+//! survives a downgrade, because earlier releases reject unknown fields but skip a key without
+//! `at`.
+//!
+//! A v3 watch uses format 2, in which indices are revisions, `places` lists the handled events of
+//! partly handled revisions, and `gone` is not recursive.
 
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
@@ -30,7 +37,8 @@ const FORMAT_V3: &str = "etcdctl exec-watch 2";
 /// The prefix that marks a line's `key` field as the value digest of the preceding key.
 const DIGEST: &str = "xxh3:";
 
-/// The number of lines allowed, on top of four per existing key, before the state file is compacted.
+/// The slack before the state file is compacted: it may have four lines per existing key, plus this
+/// many.
 const SPARE_LINES: usize = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]

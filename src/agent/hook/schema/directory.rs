@@ -1,8 +1,9 @@
-//! The directory of hooks: which files it has, and whether they are safe to run.
+//! Reads the hook files in a directory, and checks that they are safe to run.
 //!
-//! A hook may run commands as root, so write access to a hook is root access. The directory and each file must therefore
-//! belong to root and be writable by no other user. The same applies to every ancestor directory, because renaming an
-//! ancestor replaces the hooks. A process that is not root also trusts the files of its own user.
+//! A hook may run commands as root, so write access to a hook is root access. The directory and
+//! each file must therefore belong to root and be writable by no other user. The same applies to
+//! every ancestor directory, because renaming an ancestor replaces the hooks. A process that is not
+//! root also trusts the files of its own user.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +28,7 @@ const WRITABLE_BY_OTHERS: u32 = 0o022;
 /// The sticky bit. In a sticky directory, such as `/tmp`, users cannot rename each other's entries.
 const STICKY: u32 = 0o1000;
 
-/// The hooks in a directory, valid and invalid ones.
+/// A directory of hooks. Each hook is validated only when it is read.
 pub(crate) struct HookDirectory {
     path: PathBuf,
     names: Vec<String>,

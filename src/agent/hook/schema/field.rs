@@ -78,7 +78,7 @@ pub(super) fn name_of(key: &Node) -> String {
     key.scalar().map_or_else(|| describe(key), excerpt)
 }
 
-// Plain scalars have the types of YAML 1.2: `yes` and `0644` are strings.
+// Follow YAML 1.2 for unquoted scalars, so that `yes` and `0644` are strings.
 fn as_bool(node: &Node) -> Option<bool> {
     match node.plain()? {
         "true" | "True" | "TRUE" => Some(true),
@@ -105,7 +105,8 @@ pub(super) fn as_name(node: &Node) -> Option<&str> {
     as_str(node).filter(|name| !name.is_empty() && !name.contains('\0'))
 }
 
-/// Returns a string or an integer as it is written.
+/// Returns the source text of a string or an integer. Returns `None` for other types, and for text
+/// with a NUL.
 fn as_word(node: &Node) -> Option<String> {
     let is_other = as_bool(node).is_some() || as_number(node).is_some_and(|n| n.is_f64());
     let text = node
@@ -156,7 +157,8 @@ pub(super) fn keys(
         keys.push(key);
     }
 
-    // Sort all keys but the first, so that their order does not change the hook's digest.
+    // Sort the keys, so that their order does not change the hook's digest. Keep the first key in
+    // place, because it names the rollout.
     keys[1..].sort();
     Ok(keys)
 }

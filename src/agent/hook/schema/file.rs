@@ -26,7 +26,7 @@ const UNKNOWN_KEYS_MAX: usize = 20;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hook {
     pub(crate) api: Api,
-    /// The key to watch, without a trailing slash. A v2 key has a leading one.
+    /// The key to watch, without a trailing slash. A v2 key always starts with a slash.
     pub(crate) key: String,
     /// The watched keys other than `key`, sorted. Only a state hook can have several keys.
     pub(crate) more_keys: Vec<String>,
@@ -62,7 +62,8 @@ pub struct Hook {
     pub(crate) files: FileSettings,
     /// The key that stores this hook's definition; `None` for a hook from a local file.
     pub(crate) source: Option<KeySource>,
-    /// Whether the hook runs without watching `source` for new definitions, because the host lost read access to that key.
+    /// Whether the host has lost read access to the `source` key. The hook then keeps running, but
+    /// does not watch that key for new definitions.
     pub(crate) is_detached: bool,
 }
 
@@ -74,9 +75,9 @@ pub(crate) struct KeySource {
     pub(crate) text: String,
 }
 
-/// This output must stay stable, because its digest identifies the hook's definition in rollouts.
-/// Settings added after 0.3.0 appear only if they are used. Otherwise an upgrade would look like an edit of the hook,
-/// and an edit resumes a halted rollout.
+/// Keep this output stable across releases, because rollouts identify a hook's definition by its
+/// digest. If it changed, an upgrade would look like an edit of the hook and would resume a halted
+/// rollout. Settings added after 0.3.0 are therefore printed only if they are used.
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -346,9 +347,11 @@ pub(super) fn from_node_in(mapping: &Node, default_api: Api) -> Result<Hook, Vec
     Err(problems)
 }
 
-/// Warns about two likely mistakes. One is a placeholder in `key`, which is never expanded. The other is a `user:`
-/// or `mode:` line that is indented so far that it is part of the preceding value. Such a line is not an error, because a
-/// script or template may really end with it.
+/// Returns warnings about two likely mistakes:
+///
+/// - A placeholder in `key`, where it is never expanded.
+/// - An over-indented `user:` or `mode:` line, which YAML reads as part of the preceding value.
+///   This is not an error, because a script or template may really end with such a line.
 fn find_warnings(hook: &Node) -> Vec<&'static str> {
     const USER: &str = "`user:` at the end of another value does not set the hook's user; indent it like `key`, or set `user` too";
     const MODE: &str = "`mode:` at the end of a text does not set the file's mode; indent it like `dest`, or set `mode` too";

@@ -1,4 +1,5 @@
-//! A hook whose definition is stored as the value of a key. This module does no I/O.
+//! Parses a hook definition that is stored in a cluster key instead of a local file. This module
+//! does no I/O.
 
 use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
 use crate::agent::hook::reconcile::template::quote::is_name;

@@ -1,4 +1,4 @@
-//! The format of hook files.
+//! Loads, parses and validates YAML hook definitions, from local files or from cluster keys.
 
 pub(super) mod directory;
 pub(super) mod field;

@@ -84,7 +84,8 @@ fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
         return expected(PLAIN, node);
     }
 
-    // Skip watched keys that contain the placeholder, because it is never expanded in `key`.
+    // Require the hook to watch this key. Ignore watched keys that contain `${host}`, because the
+    // placeholder is not expanded in the hook's `key` setting.
     let watched = subjects
         .iter()
         .filter(|subject| !subject.key.contains(HOST))

@@ -49,7 +49,8 @@ impl StoredHook {
     }
 }
 
-/// Returns the hooks saved in the `state` directory whose keys are still covered by the opt-in file in `directory`.
+/// Returns the saved copies of the hooks defined in keys, from the `state` directory. Omits a hook
+/// if the `hooks-from` opt-in file in `directory` no longer lists its prefix.
 pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,

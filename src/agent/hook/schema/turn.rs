@@ -1,4 +1,5 @@
-//! The settings for a hook's turn in a rollout, and for whether other hosts wait for it. This module does no I/O.
+//! Parses the settings that coordinate a hook with other hosts, such as which services it withdraws
+//! during its turn in a rollout. This module does no I/O.
 
 use std::time::Duration;
 

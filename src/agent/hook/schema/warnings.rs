@@ -1,10 +1,12 @@
-//! Warnings about the text of a valid hook file. This module does no I/O.
+//! Finds likely mistakes in a hook file that is otherwise valid. This module does no I/O.
 
 use super::file::Hook;
 
 impl Hook {
-    /// Returns all warnings about the hook. Add new warnings here, because the `warnings` field is part of the hook's digest
-    /// and must stay stable across releases.
+    /// Returns all warnings about the hook.
+    ///
+    /// Add new kinds of warning to this function, not to the `warnings` field. That field is part
+    /// of the hook's digest, which must stay stable across releases.
     pub(crate) fn list_warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.warnings.iter().copied().map(String::from).collect();
 

@@ -37,7 +37,7 @@ pub(super) struct KeyHooks {
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether the keys were read more than once, so that a new hook comes from a key change and not from the initial load.
+    /// Whether the initial load is over, so that any new hook results from a key change.
     pub(super) is_following: bool,
     /// The hooks to run, and the keys that were rejected.
     selection: Selection,
@@ -155,8 +155,9 @@ impl KeyHooks {
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
-            // Require a verified endpoint even for a saved hook. A fake server could otherwise gain root through the values
-            // that the hook renders, for example into systemd units.
+            // Run even a saved hook only if an endpoint proves the server's identity. A fake server
+            // could otherwise gain root through the values that the hook renders, for example into
+            // systemd units.
             let hook = if is_verified {
                 stored.parse()
             } else {
@@ -178,7 +179,8 @@ impl KeyHooks {
         Some(self.selection.hooks.get(name)?.source.label())
     }
 
-    /// Deletes the removed hooks from the disk once they have ended. Returns whether there were any.
+    /// Deletes the saved copies of removed hooks that have stopped running. Returns whether any
+    /// copy was deleted.
     pub(super) fn forget_ended(&mut self, is_running: impl Fn(&str) -> bool) -> bool {
         let has_ended =
             |name: &&String| !self.selection.hooks.contains_key(*name) && !is_running(name);
@@ -294,7 +296,8 @@ impl KeyHooks {
     /// Publishes the status of `hooks-from`, and logs new problems. `is_settled` means that the running hooks
     /// match [`Self::list`].
     pub(super) fn report(&self, notify: &Notify, is_settled: bool) {
-        // Leave the status entry alone if a local hook has this name, which older releases did not reserve.
+        // If a local hook is named `hooks-from`, which older releases allowed, do not overwrite its
+        // status.
         if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
             if let Some(error) = &self.opt_in_error {
                 (self.print)(None, error);

@@ -116,7 +116,8 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The hook's keys and progress, if service announcers wait for it. [`HookStatus::to_follower`] adds the failure flag.
+    /// The hook's keys and progress, if it is a follower: a hook, such as a load balancer's, that
+    /// service announcers wait for. [`HookStatus::to_follower`] adds the failure flag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys and rollout progress of a state hook. [`HookStatus::to_progress`] adds blockers such as a lost connection.
@@ -300,7 +301,7 @@ impl HookStatus {
         self.cut_off_by.replace(cause.to_owned()).is_none()
     }
 
-    /// Records that the keys are being watched. Returns whether an error prevented that until now.
+    /// Records that the keys are being watched. Returns true if this clears a recorded error.
     pub(super) fn unblock(&mut self) -> bool {
         self.is_cut_off = false;
         self.cut_off_since = None;

@@ -67,7 +67,7 @@ impl HookStatus {
         })
     }
 
-    /// Returns the progress of a state hook, with any reason why it cannot try a change.
+    /// Returns a state hook's progress, including the reason if it currently cannot apply changes.
     fn to_progress(&self, name: &str, now: u64) -> Option<HookProgress> {
         if self.is_removed(name) {
             return None;

@@ -67,7 +67,8 @@ impl HookStatus {
         }
     }
 
-    /// Builds the host report's item for `hooks-from`. Uses the generic hook item `plain` while the source is inactive.
+    /// Builds the `hooks-from` item of the host's report. If `hooks-from` is not running, on hold
+    /// or disconnected, the item keeps the generic hook status in `plain`.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

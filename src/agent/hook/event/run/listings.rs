@@ -108,7 +108,8 @@ impl Run {
         self.lookout.set_coverage(listing.coverage);
     }
 
-    /// Queues the past changes that the watch skipped for lack of read permission, and that `listing` now reveals.
+    /// Queues the changes that the watch skipped while the hook lacked read permission. Finds them
+    /// by comparing `listing` with the handled keys.
     pub(super) fn audit(&mut self, listing: Result<Listing, ReadError>) {
         self.needs_audit = false;
         let handled = self.ledger.handled();
@@ -122,7 +123,8 @@ impl Run {
                 }
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
-            // Ignore a listing from a replaced store or another cluster: the watch fails too, and is checked on reconnect.
+            // Ignore a listing from a replaced store or another cluster. The watch breaks in that
+            // case too, and the replacement is detected when it reconnects.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
@@ -137,7 +139,8 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes recovered after a history gap. If `read` is `None`, restarts the watch to find the gap's new end.
+    /// Queues the changes recovered after a gap in the event history. If `read` is `None`, the
+    /// history was compacted again, so this restarts the watch to learn the new oldest revision.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -151,7 +154,8 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // Forget the changes handled out of order, so that they run again: the older listing may undo their effect.
+            // Make the changes that were handled out of order run again, because the listing may
+            // hold older values that undo their effect.
             self.ledger.forget_ahead();
         }
 
@@ -168,7 +172,8 @@ impl Run {
             self.ledger.restart_at(listing.index.saturating_sub(1));
         }
 
-        // Give all listed changes the same position, so that a restart lists again unless all of them are handled.
+        // Give all listed changes the same position, so that the ledger advances only when all of
+        // them are handled. If the hook restarts before then, it lists the keys again.
         let position = self.ledger.handled().saturating_add(1);
         for item in &mut items {
             item.position = position;

@@ -1,4 +1,5 @@
-//! The keys file of `diff` and `apply`, and its difference from the cluster.
+//! Loads the keys file (the desired keys and values) for `diff` and `apply`, and shows how it
+//! differs from the cluster.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -111,8 +112,9 @@ impl LoadedKeys<'_> {
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
-        // If debug output is on, first send the request with its bodies hidden. An earlier apply may have marked the keys as
-        // secret. If they are not secret, the request is repeated below with full output.
+        // With `--debug`, first send the request without logging its bodies, because an earlier
+        // apply may have marked the keys as secret. If the keys are not secret, repeat the request
+        // with full logging.
         if session.prints_bodies() {
             let masked = session.with_secrecy(true);
             let plan = masked.client.diff_keys(&self.wanted).await?;

@@ -40,7 +40,8 @@ impl HookGroups {
         Ok(Self(groups))
     }
 
-    /// Lists the hook prefixes that the keys file writes to, and whose hosts trust hooks written by this caller.
+    /// Lists the prefixes below which the keys file defines hooks. Omits a prefix if hosts would
+    /// not trust hooks that this caller writes there.
     pub(super) fn list_provable(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
@@ -77,8 +78,9 @@ impl HookGroups {
                 continue;
             };
 
-            // Fail only if a trusted host is affected. Otherwise anyone could block writes to a prefix by claiming to
-            // load hooks from it.
+            // Fail only if an affected host is trusted (authenticated, and allowed to read the
+            // prefix). Otherwise anyone could block writes to a prefix by claiming to load hooks
+            // from it.
             let error = to_line(&format!("{}: {error}", change.key));
             let affects_trusted_host = change
                 .hosts
@@ -139,7 +141,8 @@ impl HookGroups {
         })
     }
 
-    /// Fails if, after the change, a trusted host would load another hook of the same name. Only warns for untrusted hosts.
+    /// Checks whether the change gives any host two hooks with the same name. That is an error for
+    /// a trusted (authenticated) host, and a warning for any other host.
     fn check_name(&self, change: &HookChange<'_>, wanted: &WantedKeys) -> Result<(), String> {
         if change.diff.after.is_none() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! `apply --wait` below cluster version 6, where the client itself undoes a change that halts a rollout.
+//! Implements `apply --wait` for clusters below version 6. These clusters cannot undo a failed
+//! change automatically, so the client implements `--undo-on-failure` itself.
 
 use super::wait::{ChangeWait, NO_CHANGE, Verb, add_note};
 use crate::ctl::Exit;
@@ -26,7 +27,8 @@ pub(super) async fn run(
             undo_on_failure: true,
         };
 
-    // Match halts against the changed keys only, because the file's other keys may belong to a rollout that halted earlier.
+    // Undo only if the halted rollout watches a key that this change modified. A rollout of the
+    // file's other keys may have halted before the change.
     let changed = Vec::from_iter(plan.keys.iter().map(|diff| diff.key.to_text().into_owned()));
     if wants_undo && waited.is_halted_at(&changed) {
         return Err(match undo_halted(wait, rollouts, id).await {

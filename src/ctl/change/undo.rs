@@ -14,8 +14,8 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
-/// The maximum number of changed keys that `--wait` queries individually. For a larger change, it queries the prefixes under
-/// which the change history tracks those keys.
+/// The maximum number of changed keys for which `--wait` looks up hooks key by key. For a larger
+/// change, it uses the enclosing prefixes that the change history tracks.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]

@@ -125,10 +125,11 @@ impl ChangeWait<'_> {
         Ok(waited)
     }
 
-    /// Waits for the change that decides the exit status, and returns it.
+    /// Waits for the change whose outcome determines the exit status, and returns that change.
     ///
-    /// That is this command's own change, if the coordinator tracks its outcome. Otherwise this waits for the changes
-    /// that were already in progress, and returns the first that does not succeed.
+    /// Normally this is the change that the command wrote. If the coordinator tracks no outcome for
+    /// it, waits for the changes that were already in progress, and returns the first unsuccessful
+    /// change.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,
@@ -145,7 +146,8 @@ impl ChangeWait<'_> {
         hooks.adopt_earlier_changes(self.session, deadline).await
     }
 
-    /// Warns about what the exit status does not cover: unchecked hooks, and changed prefixes that no hook watches.
+    /// Warns about the parts of the change that `--wait` cannot verify: hooks that could not be
+    /// checked (for example on an older release), and changed prefixes that no hook watches.
     fn report_gaps(&mut self, progress: &ChangeProgress) -> Result<(), Exit> {
         let mut warnings = Vec::new();
         let mut unwatched = progress.unwatched.clone();

@@ -1,4 +1,5 @@
-//! Finds the followers (hooks that watch service keys, such as load balancers) that may still send traffic to a drained host.
+//! Finds the followers that may still send traffic to a drained host. A follower is a hook that
+//! watches service keys, for example to configure a load balancer.
 
 use crate::agent::announce::{describe_follower, select_awaited};
 use crate::client::Client;
@@ -12,14 +13,18 @@ pub(super) struct UnconfirmedWithdrawal {
     pub(super) label: String,
     /// The follower that has not applied the removal, or `None` if no particular follower is known to lag.
     pub(super) follower: Option<PendingFollower>,
-    /// Whether the drain fails unless the followers confirm. True only if this instance is healthy and another instance
-    /// can take its traffic, because a load balancer may refuse to drop its last backend.
+    /// Whether the drain needs the followers' confirmation to succeed. A load balancer may refuse
+    /// to drop its last backend, so this is true only if the drained instance is healthy and
+    /// another instance can take its traffic.
     pub(super) is_required: bool,
 }
 
 impl UnconfirmedWithdrawal {
-    /// Checks whether the followers have applied the removal of a service's key, and returns `None` if there is nothing to
-    /// wait for. `index` is a store index at which the key was absent, or `None` if another host announces the same key.
+    /// Checks whether the followers have applied the removal of a service's key. Returns `None` if
+    /// there is nothing to wait for.
+    ///
+    /// `index` is a store index at which the key was absent. It is `None` if another host announces
+    /// the same key.
     pub(super) async fn find(
         client: &Client,
         view: &View,
@@ -33,7 +38,8 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // Ask the cluster directly, because the announcer is too old to track its followers, or its report is stale.
+            // Ask the cluster directly, because the announcer's report is stale, or comes from an
+            // older release that does not track followers.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client

@@ -179,7 +179,8 @@ impl OperatorDrain<'_> {
                     }
                     cause
                 }
-                // Tolerate an outage once the drain is waiting, because it may be waiting for a cluster member to reboot.
+                // Keep retrying through an outage if the drain was already told to wait. The reason
+                // for the wait may be a member's reboot, which can cause the outage.
                 Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
                     String::from("the cluster is not available")
                 }
@@ -194,8 +195,9 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Returns a warning for each withdrawn service that a follower may still send traffic to. Fails instead if that
-    /// withdrawal must be confirmed and `--force` is not set.
+    /// Returns a warning for each withdrawn service that may still get traffic from a follower,
+    /// such as a load balancer. Without `--force`, fails if the follower's confirmation is
+    /// required.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -220,8 +222,8 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Appends the remaining keys and locks to the message `done`. Fails if the host still announces a service, unless the host
-/// has stopped sending reports.
+/// Appends the remaining keys and locks to the message `done`. Fails if the host is sending reports
+/// but still announces a service.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

@@ -21,7 +21,7 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum wait for the host's locks, and for keys missing from its report, to disappear. It is short, because the
+/// The maximum wait for the host's locks and unreported keys to disappear. It is short, because the
 /// processes that own them may ignore drains.
 const SHORT_PATIENCE: Duration = Duration::from_secs(5);
 
@@ -35,7 +35,7 @@ const STILL_SET: &str = "still set; it expires unless a process renews it";
 pub(super) struct DrainRemainder {
     /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The host's locks, and unreported keys that are attributed to the host only by its name or address.
+    /// The host's locks, and keys that are absent from its report but mention its name or address.
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host is sending reports, and so could have obeyed the drain.
     pub(super) is_reporting: bool,
@@ -56,7 +56,8 @@ pub(super) struct WithdrawalWatch<'a> {
     name: &'a str,
     /// The paths to search for unreported keys of the host in the next poll. `None` before the first poll.
     search_paths: Option<BTreeSet<String>>,
-    /// The longest stop delay of the host's announcers.
+    /// The longest stop delay of the host's services: the time that load balancers get to notice
+    /// that a service's key is gone.
     stop_delay: Duration,
 }
 
@@ -70,10 +71,11 @@ impl<'a> WithdrawalWatch<'a> {
         }
     }
 
-    /// Waits until the host's service keys have been gone for their stop delay, and all healthy followers have applied the
-    /// removal.
+    /// Waits until the host's service keys are gone, the stop delay has passed, and all healthy
+    /// followers (such as load balancers) have applied the removal.
     ///
-    /// `patience` limits the wait for the keys. If `is_forced` is set, it also limits the wait for the followers.
+    /// `patience` limits the wait for the keys. If `is_forced` is set, it also limits the wait for
+    /// the followers.
     pub(super) async fn wait(
         mut self,
         patience: Duration,

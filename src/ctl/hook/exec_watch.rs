@@ -1,4 +1,4 @@
-//! `etcdctl exec-watch`.
+//! `etcdctl exec-watch`: watches a key and runs a command for each change.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -168,7 +168,8 @@ fn plan(matches: &ArgMatches) -> Result<Plan, Exit> {
             Some(_) => OnFailure::Continue,
             None => OnFailure::Unset,
         },
-        // Print exit codes only with a newer flag or under journald, so that stderr otherwise matches etcdctl 0.4.
+        // Keep stderr compatible with etcdctl 0.4, which printed no exit codes. Print them only
+        // under journald, or if the user passed a flag that 0.4 did not have.
         prints_codes: NEWER.iter().any(given) || std::env::var_os("JOURNAL_STREAM").is_some(),
         state: matches.get_one::<PathBuf>("state").cloned(),
     })

@@ -1,4 +1,5 @@
-//! `etcdctl hook accept`.
+//! `etcdctl hook accept`: releases hooks that are on hold because the cluster was replaced and the
+//! new cluster lacks their keys.
 
 use std::path::Path;
 

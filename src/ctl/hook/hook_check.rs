@@ -1,4 +1,5 @@
-//! `etcdctl hook check` and `etcdctl hook run --once`: what the hooks would do, without doing it.
+//! `etcdctl hook check` and `etcdctl hook run --once`: validate hooks and preview their rendered
+//! files, without applying them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,7 +156,7 @@ fn print_once(hook: Option<&str>, text: &str) {
     }
 }
 
-/// Returns an error for each file of the `checked` hooks that another hook of the directory writes too.
+/// Returns an error for each destination file that a `checked` hook shares with another hook.
 fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
     let mut writers = BTreeMap::new();
     let is_other =
@@ -239,7 +240,7 @@ pub(crate) fn print_differences(
     })
 }
 
-/// Warns of each name in `services` that matches nothing on this host.
+/// Warns about each name in a hook's `services` setting that matches no service on this host.
 fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Result<(), Exit> {
     if plans.iter().all(|plan| plan.named_services().is_empty()) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `etcdctl hook convert`.
+//! `etcdctl hook convert`: converts a confd template resource to a hook file.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `etcdctl hook retry`.
+//! `etcdctl hook retry`: asks a local hook to retry a change that it has rolled back.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `etcdctl hook status`.
+//! `etcdctl hook status`: prints the status of this host's hooks, from their status files.
 
 use std::io::ErrorKind;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! `etcdctl hook write`.
+//! `etcdctl hook write`: writes the files of the named hooks once and exits. A service can run it
+//! in `ExecStartPre=`, so that its configuration exists before it starts.
 
 use std::path::Path;
 use std::sync::Arc;

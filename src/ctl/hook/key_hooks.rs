@@ -55,10 +55,11 @@ pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
     Vec::new()
 }
 
-/// Returns a new client that uses only the verified endpoints of `client`, or `None` if there are none.
+/// Returns a client restricted to the endpoints that prove the server's identity (the Unix socket,
+/// or TLS with a CA). Returns `None` if `client` has no such endpoint.
 ///
-/// The default endpoints include a plain HTTP port. While the daemon is down, any local user could bind that port and
-/// serve forged hooks.
+/// The default endpoints include a plain HTTP port. While the daemon is down, any local user could
+/// bind that port and serve forged hooks.
 pub(super) fn to_verified_client(global: &GlobalOptions, client: &Client) -> Option<Arc<Client>> {
     let members = client.list_verified_endpoints();
     if members.is_empty() {

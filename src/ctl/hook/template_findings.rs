@@ -1,4 +1,5 @@
-//! The errors and warnings about templates that `etcdctl diff` and `etcdctl apply` print. They never quote a key's value.
+//! Checks the templates that a change affects, for `etcdctl diff` and `etcdctl apply`. The
+//! resulting errors and warnings never quote a key's value.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +16,11 @@ use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate,
 #[derive(Default)]
 pub(crate) struct ShownWarnings(BTreeSet<String>);
 
-/// The hooks whose definitions are stored in keys that the pending change writes or removes.
+/// The hook definitions that the pending change adds, edits or removes.
 #[derive(Default)]
 pub(crate) struct ChangedHooks {
-    /// The changed hooks, as (hook name, host name). What these hosts have reported describes the old definitions.
+    /// The changed hooks, as (hook name, host name). Their reports are ignored, because they
+    /// describe the old definitions.
     pub(crate) replaced: BTreeSet<(String, String)>,
     /// The new definitions of the changed hooks. Hooks without templates are omitted.
     pub(crate) new: Vec<RenderingHook>,
@@ -30,11 +32,13 @@ impl ChangedHooks {
     }
 }
 
-/// Checks the templates of the hooks that watch the keys in `wanted`, as they would be after `changes`, and prints warnings.
+/// Checks that the templates will still work after `changes`, and prints warnings. Covers the hooks
+/// that watch the keys in `wanted`.
 ///
 /// # Errors
 ///
-/// The change gives a reported hook an invalid template, invalid variables or, with `strict`, a type mistake.
+/// After the change, a hook reported by a host would have an invalid template, invalid variables
+/// or, with `strict`, a type error.
 pub(crate) async fn check_template_keys(
     session: &Session,
     wanted: &WantedKeys,
@@ -95,7 +99,8 @@ impl ShownWarnings {
         let _ = self.print(review);
     }
 
-    /// Prints the new warnings and notes of a review, and fails with its errors.
+    /// Prints the warnings and notes in `review` that were not printed before. Fails if the review
+    /// has new errors.
     fn print(&mut self, review: Review<'_>) -> Result<(), Exit> {
         let mut errors = Vec::new();
         for ((severity, text), origin) in review.findings {
@@ -133,8 +138,10 @@ async fn fetch_hooks(session: &Session, wanted: &WantedKeys) -> Result<Vec<Rende
     Ok(hooks)
 }
 
-/// Adds the warnings that hosts have reported for `hook` to `review`. `is_checked` means that its templates stored in keys
-/// were just checked against the change, so the hosts' older warnings about these templates are skipped.
+/// Adds the warnings that hosts have reported for `hook` to `review`.
+///
+/// Set `is_checked` if the templates stored in keys were just checked against the change. The
+/// hosts' warnings about those templates are then outdated, and are skipped.
 fn add_reported(review: &mut Review<'_>, hook: &RenderingHook, is_checked: bool) {
     let is_about_stored = |warning: &str| {
         let templates = hook.inputs.templates.iter();

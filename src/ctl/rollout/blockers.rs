@@ -13,7 +13,8 @@ pub(crate) struct Waiters<'a> {
     blocker: Option<&'a ListedBlocker>,
 }
 
-/// Groups the waiting hosts of a rollout by reason. Skips drained, halted and set-aside hosts, which are explained elsewhere.
+/// Groups the waiting hosts of a rollout by reason. Omits hosts that are drained, halted or set
+/// aside (skipped after a failure), because other messages cover them.
 pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
     let mut groups: Vec<Waiters<'_>> = Vec::new();
 

@@ -13,12 +13,15 @@ use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::report::{DEAD, NOT_RUNNING};
 use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 
-/// The time without progress after which a wait without `--timeout` gives up, unless a live host is applying a change.
+/// The time without progress after which a wait gives up, if no `--timeout` is set. The wait
+/// continues beyond it while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// The maximum time without progress for a running turn whose host report is unavailable. It applies without `--timeout`.
+/// The time without progress after which a wait gives up on a host that is taking its turn but has
+/// no status report. Applies only without `--timeout`.
 ///
-/// Without the report, a slow hook looks the same as a dead hook. The limit exceeds the sum of a turn's default timeouts.
+/// Without a report, a slow hook looks the same as a dead hook. The limit therefore exceeds the sum
+/// of a turn's default timeouts.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// The interval at which the deadline is extended while a long turn is still running. A cluster outage shorter than this
@@ -129,8 +132,9 @@ fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -
     is_running || (is_observed && idle < UNOBSERVED_TURN_LIMIT)
 }
 
-/// Returns whether the hook of any running turn is alive. A hook without a report counts as alive until `idle`, the time
-/// without progress, reaches [`UNOBSERVED_TURN_LIMIT`].
+/// Returns whether any host that is taking its turn still has a running hook process. A hook
+/// without a report counts as running until `idle`, the time without progress, reaches
+/// [`UNOBSERVED_TURN_LIMIT`].
 fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool {
     let trusts_records = idle < UNOBSERVED_TURN_LIMIT;
     list_running_turns(overview)
@@ -138,7 +142,8 @@ fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool 
         .any(|(host, hook)| is_hook_alive(reports, host, hook).unwrap_or(trusts_records))
 }
 
-/// Lists the host and hook name of each turn that is running in a rollout or blocking one. Skips turns known to be stuck.
+/// Lists the running turns as (host name, hook name), including turns of other rollouts that block
+/// the rollouts in `overview`. Skips turns that are known to be stuck.
 fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
     let mut turns = Vec::new();
 

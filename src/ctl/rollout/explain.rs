@@ -14,8 +14,8 @@ use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
-/// The timeout for optional requests that only add detail to a message. A poll also gets at least this long, even if the
-/// wait's deadline is closer.
+/// The timeout for optional requests that only add detail to a message. It is also the minimum
+/// timeout for a poll request near the end of a wait.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \

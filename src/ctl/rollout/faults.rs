@@ -1,4 +1,5 @@
-//! Messages about faults that do not halt a rollout: set-aside hosts, missing services and unhealthy service instances.
+//! Describes faults that do not halt a rollout: missing services, unhealthy service instances, and
+//! hosts that were set aside (skipped after a failure).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use crate::fleet::rollout::advice::{format_command, format_host_command, format_
 use crate::fleet::rollout::state::Health;
 use crate::fleet::rollout::{ListedHost, ListedRollout, Obstacle, Overview};
 
-/// A host that the rollout has set aside after a failure, or whose service is unhealthy after a change.
+/// A host that the rollout has set aside (skipped after a failure), or whose service is unhealthy
+/// after a change.
 pub(crate) struct HostFault<'a> {
     pub(crate) host: &'a str,
     pub(crate) summary: String,
@@ -79,7 +81,8 @@ pub(crate) fn list_unhealthy_instances(overview: &Overview) -> Vec<UnhealthyInst
     unhealthy
 }
 
-/// Describes the lost service instances on hosts that take part in a rollout or block one.
+/// Describes the service instances that are missing although nobody stopped or withdrew them.
+/// Covers only the hosts that take part in a rollout or block a rollout.
 pub(super) fn describe_lost_instances(overview: &Overview) -> Vec<String> {
     let mut involved = BTreeSet::new();
     for host in overview.rollouts.iter().flat_map(|rollout| &rollout.hosts) {

@@ -1,4 +1,5 @@
-//! Follows a change until the coordinator has decided its outcome, from cluster version 6 on.
+//! Polls a change until the cluster's rollout coordinator has decided its outcome. `apply --wait`
+//! and `undo --wait` use this module from cluster version 6 on.
 
 use std::time::Duration;
 
@@ -96,7 +97,8 @@ impl AwaitedHooks {
         id: u64,
         deadline: &mut WaitDeadline,
     ) -> Result<FollowedChange, Exit> {
-        // Probe the hooks, so that they skip their debounce delay. Ignore errors, because the probe only saves time.
+        // Ask the hooks to reread their keys now (a probe), so that they skip their debounce delay.
+        // Ignore errors, because the probe only saves time.
         let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
 
         let mut followed = self.poll(session, id, deadline).await?;
@@ -157,7 +159,8 @@ impl AwaitedHooks {
             ..self.query.clone()
         };
 
-        // Read the rollouts after the progress, so that they include the halt for any failure that the progress reports.
+        // Read the progress first and the rollouts second. If the progress shows a failure, the
+        // rollouts then already include the resulting halt.
         let read = || async {
             let progress = session.client.fetch_progress(&query).await?;
             Ok::<_, RecordError>((progress, self.rollouts.fetch(session, &[]).await?))

@@ -323,8 +323,9 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // If this change is suspected or was superseded, show only failures that happened after it. Otherwise show older
-        // failures too, because the hook may have been failing before the change.
+        // If this change is a suspected cause or was superseded, show only failures that happened
+        // after it. Otherwise show older failures too, because the hook may have been failing
+        // before the change.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)
@@ -394,7 +395,7 @@ impl FollowedChange {
         lines
     }
 
-    /// Returns a message that names the later change which manually undid or superseded this change, if any.
+    /// Returns a message if a later change has superseded this change or undone it manually.
     fn describe_replacement(&self) -> Option<String> {
         let id = self.id;
         if let Some(undo) = self.progress.undone_by

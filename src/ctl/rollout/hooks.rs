@@ -78,7 +78,8 @@ pub(super) fn name_stage(stage: HookStage) -> &'static str {
     }
 }
 
-/// Returns the hook's name as a line prefix, or an empty string if `group` is the only rollout in `overview`.
+/// Returns a line prefix such as `/config/lb (hook haproxy): `, or an empty string if `group` is
+/// the only rollout in `overview`.
 pub(super) fn format_label(overview: &Overview, group: &Group) -> String {
     match overview.rollouts.as_slice() {
         [only] if only.group == *group => String::new(),

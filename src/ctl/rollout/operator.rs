@@ -55,7 +55,8 @@ pub(super) async fn set_pause(
     print_done(session, &lines.join("\n"))
 }
 
-/// Resumes each halted rollout in `overview`, and lets set-aside hosts try again.
+/// Resumes each halted rollout in `overview`. Hosts that were set aside (skipped after a failure)
+/// may also try again.
 pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), Exit> {
     let mut lines = Vec::new();
 

@@ -302,7 +302,8 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait timed out before an idle host responded to the probe. Such a host's phase may be stale.
+    /// Returns whether the wait timed out before an idle host confirmed that it has reread its
+    /// keys. Such a host's phase may be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn

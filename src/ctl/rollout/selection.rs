@@ -32,7 +32,8 @@ impl RolloutSelection {
         }
     }
 
-    /// Returns whether the selection includes hooks without `rollout`. Only a cluster with a coordinator lists those.
+    /// Returns whether the selection also includes hooks without a `rollout` setting. The cluster
+    /// lists such hooks only from cluster version 6 on.
     pub(super) fn has_all_hooks(&self, overview: &Overview) -> bool {
         overview.has_coordinator && matches!(self, Self::Overlapping { .. })
     }

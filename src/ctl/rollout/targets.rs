@@ -1,7 +1,9 @@
-//! Tracks whether each host has reached the target of a wait: the keys as they were when the wait began.
+//! Tracks whether each host has reached the target of a wait: the keys as they were when the wait
+//! began.
 //!
-//! From cluster version 5 on, a wait sends a probe, and each host confirms it after reading its keys and its hook file again.
-//! A host that is too old to confirm probes is checked by the digest of its keys instead.
+//! From cluster version 5 on, a wait sends a *probe*, which asks each host to reread its keys and
+//! its hook file and then confirm. Hosts on older releases cannot confirm, so the digest of their
+//! keys is compared with the target instead.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,14 +24,15 @@ use crate::fleet::rollout::{
 
 /// The state of the keys when a wait began (the target), and the hosts' confirmations received since.
 pub(super) struct WaitTargets {
-    /// The prefixes that the user has named. If the user may not read all keys that a hook watches, only these are read.
+    /// The prefixes that the user has named. The target is limited to these prefixes if the user
+    /// may not read all of a hook's keys.
     prefixes: Vec<String>,
     /// The rollouts at the start of the wait, before the target keys were read.
     first: Overview,
     /// The store index and the digest that hosts must reach, for each set of watched keys.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. Used for hosts that cannot confirm probes and
-    /// whose digest is hidden from the user.
+    /// The index of the last recorded change to each set of watched keys. It is the fallback target
+    /// when a host's release cannot confirm probes and the user may not see the host's key digest.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The status of the selected hooks according to the coordinator. Empty below cluster version 6.
@@ -45,9 +48,11 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's response to the probe: its indexes at that time, and whether it has applied the keys since.
+/// A host's confirmation that it has reread its keys. Holds the host's indexes at that time, and
+/// whether it has applied the keys since.
 ///
-/// This is kept across polls, because the host may already be applying a later change at the next poll.
+/// This is kept across polls, because the host may already be applying a later change at the next
+/// poll.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -86,10 +91,11 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Finds target indexes in the change history, for hosts that cannot confirm probes and whose digest is hidden
-    /// from the user.
+    /// Looks up the index of the last change to each host's keys. This index is the fallback target
+    /// when the host's release cannot confirm probes and the user may not see its key digest.
     ///
-    /// This works only if the history tracks the watched keys. Call it after [`WaitTargets::read`].
+    /// This works only if the change history tracks the watched keys. Call it after
+    /// [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -130,8 +136,8 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Discard our earlier probe if the rollout's probe counter has decreased, which means that a restore has
-            // lost it.
+            // If the rollout's probe counter has decreased, the cluster was restored from a backup
+            // and has lost our probe. Forget the probe, so that the next poll sends a new probe.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -209,7 +215,8 @@ impl WaitTargets {
         hooks
     }
 
-    /// Returns whether a host must still be waited for: it is not skipped, and has not applied the keys or is unhealthy.
+    /// Returns whether the wait must continue for a host, because it has not applied the keys or is
+    /// unhealthy. Drained and skipped hosts are never pending.
     pub(super) fn is_pending(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         !self.has_passed(rollout, host) && !host.is_drained && !self.is_left_out(rollout, host)
     }
@@ -273,7 +280,8 @@ impl WaitTargets {
         }
     }
 
-    /// Returns whether a host is expected to confirm the probe, but has not done so yet.
+    /// Returns whether a host has yet to confirm the probe (the request to reread its keys and hook
+    /// file). Always false for a host that is drained or cannot confirm probes.
     pub(super) fn is_unconfirmed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.can_confirm(host)
             && !host.is_drained
@@ -392,8 +400,8 @@ impl WaitTargets {
         if host.lacks_rule { *index } else { None }
     }
 
-    /// Lists the keys that a host's hook watches. If the cluster hides their digest from the user, narrows the list to
-    /// the prefixes that the user has named.
+    /// Lists the keys that a host's hook watches. If the user may not read all of them, which shows
+    /// as an empty digest, narrows the list to the prefixes that the user has named.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout

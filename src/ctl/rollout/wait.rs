@@ -24,7 +24,8 @@ use crate::host::stderr;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The minimum time that hosts get to respond to the probe of a wait, even if `--timeout` is shorter.
+/// The minimum time that hosts get to answer the probe (the request to reread their keys and hook
+/// files), even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
 /// The maximum wait for a failed host to respond to the probe, before the halt is reported.
@@ -32,8 +33,8 @@ pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 /// The response may show that the host's hook file has been corrected. The wait is limited, because the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// The time that a failed host gets to start another attempt, after the rollout has continued without it. The client has to
-/// wait, because the cluster does not report whether a retry is coming.
+/// The time to wait for a failed host to retry, after the rollout has continued without it. The
+/// delay is needed because the cluster does not report whether a retry is coming.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// The grace period before a hook that cannot start a change counts as failed. The hook may be restarting or reconnecting.
@@ -321,7 +322,8 @@ impl AwaitedRollouts {
         Ok(selected)
     }
 
-    /// Fetches the rollouts, and asks the hosts of the rollouts in `probed` to confirm their files.
+    /// Fetches the rollouts. Also probes the rollouts in `probed`, which asks their hosts to reread
+    /// their keys and hook files and then confirm.
     pub(super) async fn fetch(
         &self,
         session: &Session,

@@ -190,7 +190,8 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 
 /// Creates the directory of `--out`, and returns its canonical path.
 fn create_root(out: &Path) -> Result<PathBuf, Exit> {
-    // Use 0700, because a world-readable file may hold secrets that only its directory protects on the real host.
+    // Use 0700, because a rendered file with secrets may be world-readable and rely on its
+    // directory's permissions.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
     let root = created
         .and_then(|()| out.canonicalize())
@@ -271,7 +272,7 @@ async fn run_checks(
     Ok(())
 }
 
-/// Prints the paths and the warnings, and fails with the errors.
+/// Prints the written paths and the warnings. Fails if any hook had an error.
 fn report(global: &GlobalOptions, results: &[HookResult]) -> Result<(), Exit> {
     let mut paths = String::new();
     let mut errors = Vec::new();

@@ -10,7 +10,7 @@ use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::hook_keys::to_hook_name;
 use crate::keys_file::{KeysFile, list_parents};
 
-/// Hooks by name, valid or not.
+/// The result of loading each hook, by hook name.
 pub(super) type Hooks = BTreeMap<String, Result<CheckoutHook, CheckoutError>>;
 
 /// The merged content of all keys files. If several files set a key, the last file wins.

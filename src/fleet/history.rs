@@ -44,8 +44,9 @@ pub(crate) struct WantedKeys {
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes that hold hooks. Hosts only run hooks with a verified author, so a key below these prefixes that lacks
-    /// one is rewritten even if its value is unchanged.
+    /// The prefixes that hold hooks. Hosts only run hooks whose author is verified. A key below
+    /// these prefixes is therefore rewritten if its author is unverified, even if its value is
+    /// unchanged.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -84,7 +85,8 @@ pub(crate) struct PlannedChange {
     pub(crate) state: String,
     /// The index or revision of the store.
     pub(crate) index: u64,
-    /// Whether any existing or desired key is below a prefix that was applied as secret.
+    /// Whether any existing or desired key is below a secret prefix, whose values the history
+    /// withholds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
     /// The non-empty prefixes that the applied file used to manage, but no longer lists.
@@ -215,7 +217,8 @@ pub(crate) struct HistoryPage {
     pub(crate) changes: Vec<HistoryEntry>,
     /// Whether older records also match the query.
     pub(crate) more: bool,
-    /// The tracked prefixes that the reader may read, or that contain the key of the query.
+    /// The prefixes whose changes the history records. A prefix is listed if the caller may read
+    /// it, or if it contains the queried key.
     pub(crate) tracked: Vec<TrackedPrefix>,
     /// The caller's identity, in the format of [`HistoryEntry::by`].
     pub(crate) caller: String,

@@ -7,7 +7,8 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The revisions per second of wall-clock time. A restore uses this rate to derive a new revision from the clock.
+/// The rate at which a restore from backup converts wall-clock time into the store's new revision.
 ///
-/// Announcers use the resulting jump to recognize keys that came from a backup.
+/// The revision therefore jumps at a restore, which lets announcers recognize keys that came from a
+/// backup.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

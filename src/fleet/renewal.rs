@@ -27,7 +27,8 @@ pub(crate) struct Renewal {
 /// A member's response to a list of renewals.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RenewalResults {
-    /// The index that each key has now; none if the key was not renewed.
+    /// The index of each key after its renewal, in request order, or `None` if the key was not
+    /// renewed.
     pub(crate) indices: Vec<Option<u64>>,
     /// The revision at which any drain last changed. It may be stale unless at least one key was renewed.
     pub(crate) drains: u64,

@@ -1,6 +1,7 @@
-//! The details of announcers and followers that rollouts, drains and reboots depend on.
+//! The report fields that rollouts, drains and reboots depend on. They describe announcers, which
+//! keep a key while a service is healthy, and followers, which are hooks that watch such keys.
 //!
-//! They contain no times or counters, so that a report stays the same while nothing happens.
+//! The fields contain no timestamps or counters, so that an idle host's report does not change.
 
 use std::ops::Not;
 
@@ -54,7 +55,7 @@ pub(crate) enum StopCause {
     Other,
 }
 
-/// A follower that has not applied a change of an announcement.
+/// A hook that watches a service's announced key, and has not yet applied a change of that key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PendingFollower {
@@ -64,7 +65,8 @@ pub(crate) struct PendingFollower {
     pub(crate) is_failing: bool,
 }
 
-/// The watched keys and the progress of a follower, which is a state hook that announcers wait for.
+/// The watched keys and the progress of a follower: a hook, such as a load balancer's, that must
+/// apply a change of a service's key before the service's announcer proceeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct FollowerFacts {

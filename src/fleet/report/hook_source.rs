@@ -1,4 +1,5 @@
-//! The item with which a host reports its `hooks-from`.
+//! Builds the report item for a host's `hooks-from` setting, which loads hook definitions from
+//! keys. The item tells operators whether loading works, and which hooks were rejected.
 
 use std::cmp::Reverse;
 
@@ -11,7 +12,8 @@ const INCOMPLETE: &str = "incomplete";
 /// The largest number of rejected hooks in a report.
 const REJECTED_MAX: usize = 16;
 
-/// The maximum length of a key or prefix. It equals the v2 key limit, because a truncated key would match no change.
+/// The maximum length of a reported key or prefix. It equals the v2 key limit, because a truncated
+/// key could not be matched to the change that wrote it.
 pub(super) const KEY_BYTES_MAX: usize = 4096;
 
 impl HookSource {

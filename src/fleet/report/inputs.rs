@@ -1,4 +1,5 @@
-//! The inputs of a hook's templates, with which `diff` and `apply` check a change without the hook's file.
+//! The template settings that a host reports for each hook. They let `etcdctl diff` and `apply`
+//! check a change against a hook's templates without access to the hook's file.
 
 use serde::{Deserialize, Serialize};
 

@@ -89,9 +89,11 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the daemon instance `id` can be presumed to have exited. `uptime` belongs to its presumed successor.
+    /// Returns whether the daemon process `id` of `host` can be presumed to have exited. `uptime`
+    /// is the uptime of the process that appears to have replaced it.
     ///
-    /// The instance must have been silent for at least [`SILENCE`], and roughly since the successor started.
+    /// The old process must have been silent for at least [`SILENCE`], and for roughly all of
+    /// `uptime`.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,

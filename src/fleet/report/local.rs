@@ -1,4 +1,5 @@
-//! The statuses that the processes of a host have pushed to its daemon.
+//! Collects the statuses that local processes, such as hooks and announcers, push to their daemon.
+//! A status expires unless it is pushed again, which reveals a process that has died.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

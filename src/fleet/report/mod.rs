@@ -1,7 +1,9 @@
-//! The reports of hosts: soft state that is never written to the log.
+//! Status reports from hosts. Members hold them in memory, and never write them to the Raft log.
 //!
-//! Hooks, announcers, locks and backups push [`Items`] to the daemon of their host (`local`), which makes a [`Report`] of
-//! them (`own`). Each member keeps the reports that it has heard of (`table`), and serves them as a [`view`].
+//! - `local` collects the [`Items`] that hooks, announcers, locks and backups push to their daemon.
+//! - `own` builds the host's [`Report`] from those items.
+//! - `table` stores the reports that a member has received.
+//! - [`view`] combines the reports into the list of hosts that the API serves.
 
 mod facts;
 mod failure;
@@ -39,10 +41,11 @@ pub(crate) const FLEET_PATH: &str = "/v2/fleet";
 /// The endpoint that lists the keys that hooks use as templates.
 pub(crate) const TEMPLATES_PATH: &str = "/v2/fleet/templates";
 
-/// The path at which an announcer waits for the followers of its key.
+/// The endpoint at which an announcer waits until the hooks that watch its key have applied a
+/// change.
 pub(crate) const FOLLOWERS_PATH: &str = "/v2/fleet/followers";
 
-/// The path of the last failures of a host's hooks.
+/// The endpoint that lists the last failure of each hook of a host.
 pub(crate) const FAILURES_PATH: &str = "/v2/fleet/failures";
 
 /// The paths that a daemon serves only to root on its own host.
@@ -58,7 +61,8 @@ pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
-/// The states of services and locks that drains, reboots and turns act on.
+/// The `Item::state` values of services and locks that the drain, reboot and rollout logic checks
+/// for.
 pub(crate) const ANNOUNCED: &str = "announced";
 pub(crate) const CUT_OFF: &str = "waiting for the cluster";
 pub(crate) const DRAINED: &str = "drained";
@@ -146,7 +150,8 @@ pub(crate) struct Item {
     /// The details of a service. Announcers and daemons before 0.4.0 omit them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) announcer: Option<AnnouncerFacts>,
-    /// The details of a hook that announcers wait for.
+    /// The watched keys and progress of a hook that service announcers wait for, such as a load
+    /// balancer's hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys and the progress of a state hook. Agents and daemons before 0.4.0 omit them.
@@ -370,7 +375,8 @@ impl Items {
         ]
     }
 
-    /// Copies the items of `earlier` that `self` lacks into `self`, marked as unknown. Removes the others from `earlier`.
+    /// Copies each item of `earlier` that `self` lacks into `self`, with its state set to unknown.
+    /// Items that `self` already has are removed from `earlier`.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not carry locks over, because they may have been released at any time.
         earlier.locks.clear();

@@ -10,7 +10,8 @@ use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 /// The largest number of warnings, and of changed files, in the report of one hook.
 const NOTICES_MAX: usize = 8;
 
-/// The time, in seconds, for which an external edit of a rendered file is still reported if the hook has restored the file.
+/// How long an external edit of a rendered file stays reported, in seconds. The limit applies only
+/// once the hook has restored the file.
 const DRIFT_WARNS_FOR: i64 = 24 * 3600;
 
 /// The informational warnings of one hook. They never contain key values, and do not affect any command's exit status.

@@ -1,4 +1,4 @@
-//! The report of this host.
+//! Builds this host's status report from the statuses that local processes push to the daemon.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

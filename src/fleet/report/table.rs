@@ -52,10 +52,12 @@ pub(super) struct Entry {
     contested: Option<Instant>,
     /// The time at which the host sent the report directly to this member. `None` if another member relayed it.
     received: Option<Instant>,
-    /// The report with its digest; none for a host that was forgotten.
+    /// The report with its digest, or `None` if this entry is the tombstone of a forgotten host.
     pub(super) report: Option<(u64, Arc<Report>)>,
-    /// Whether the sender has authenticated under its name. `None` if a member before 0.4.0 relayed the report.
-    /// Such a member drops unknown fields but keeps the digest, so its incomplete copy is replaced as soon as possible.
+    /// Whether the sender has authenticated under its name.
+    ///
+    /// `None` means that a member before 0.4.0 relayed the report, and may have dropped unknown
+    /// fields. Such a copy is replaced as soon as possible, even though its digest still matches.
     is_proven: Option<bool>,
     bytes: usize,
 }
@@ -247,7 +249,9 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host: a different daemon reported to the other member between two reports of the known daemon.
+            // Detect a cloned host. If a daemon with another start time reported to the other
+            // member while the known daemon kept reporting, both daemons are running under one
+            // name.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())

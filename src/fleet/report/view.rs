@@ -1,4 +1,5 @@
-//! The view of all hosts: what the cluster has recorded about them, what they report, and what is wrong with them.
+//! Builds the list of hosts that the API serves. It merges the cluster's records with each host's
+//! status report, and derives the warnings and problems that operators see.
 
 use std::collections::BTreeMap;
 use std::time::Instant;

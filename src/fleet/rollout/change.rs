@@ -82,7 +82,8 @@ pub(crate) enum Change {
         /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host's registrations and drains. A halt that it caused remains while the rollout has other hosts.
+    /// Removes a host's rollout registrations and drains. A rollout that the host has halted
+    /// normally stays halted while it has other hosts.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.

@@ -15,11 +15,13 @@ pub(super) struct ServicePattern<'a> {
 }
 
 impl<'a> ServicePattern<'a> {
-    /// Derives the service's pattern from a key that `host` announces.
+    /// Derives the service's pattern from a key that `host` announces, by finding the part of the
+    /// key that names the instance:
     ///
-    /// Below `services/NAME`, the rest of the key names the instance. Elsewhere, the instance is named by the segment
-    /// that matches the host's name or follows Traefik's `loadbalancer/servers`, or failing that, by the last
-    /// segment.
+    /// 1. Below `services/NAME`, it is the rest of the key.
+    /// 2. Elsewhere, it is the segment that matches the host's name or follows Traefik's
+    ///    `loadbalancer/servers`.
+    /// 3. Failing that, it is the last segment.
     pub(super) fn of(key: &'a str, host: &str) -> Option<Self> {
         let segments = Vec::from_iter(key.split('/'));
         let is_host = |segment: &str| {

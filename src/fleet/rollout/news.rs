@@ -114,7 +114,8 @@ pub(crate) struct TurnNews {
     pub(crate) place: QueuePlace,
     /// Whether the host may skip the `healthy-for` period, because identical files have already stayed healthy on some host.
     pub(crate) skips_hold: bool,
-    /// The last good key version, for a new host to use during a halt. Watch responses omit it, because anyone may watch.
+    /// The last good version of the keys, for a new host to use during a halt. Watch responses omit
+    /// it, because anyone may watch.
     pub(crate) last_good: Option<View>,
     /// The conditions of the hook's turn. `None` below cluster version 6, and empty if the hook has no turn.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -131,8 +132,8 @@ pub(crate) struct TurnNews {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TurnTerms {
-    /// The keys of the affected instances whose traffic another instance can take, in the form of `to_service_keys`. Only
-    /// these may be withdrawn before the command.
+    /// The keys of the services that the hook may withdraw before its command, because another
+    /// instance can take their traffic. The keys are normalized by `to_service_keys`.
     pub(crate) replaceable: Vec<String>,
     /// Whether one of the host's services, possibly unrelated to the hook, was down before the turn. If so, the hook runs
     /// `verify` before the change, to learn whether its own service was already down.
@@ -200,7 +201,8 @@ pub(crate) enum OutCause {
     },
     Reboot,
     Resumed,
-    /// An operator has drained the host. This counts for last-instance protection, but not towards `at-once`.
+    /// An operator has drained the host. Its service instances count as unavailable, but the host
+    /// does not count towards the `at-once` limit.
     Drained,
 }
 
@@ -226,7 +228,8 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// Prefixes that the caller may read. The rollouts that overlap them are listed too.
+    /// Key prefixes whose overlapping rollouts should be listed too. A prefix is ignored unless the
+    /// caller may read it.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,

@@ -36,7 +36,8 @@ pub(crate) struct ListedInstance {
     pub(crate) is_redundant: bool,
 }
 
-/// An unhealthy service on a host that has applied a change. It keeps the change from counting as successful there.
+/// An unhealthy service on a host that has applied a change. While the fault lasts, the change does
+/// not count as successful on that host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ServiceFault {
@@ -117,7 +118,8 @@ pub(crate) struct ListedHalt {
     pub(crate) suspects: Option<Vec<Suspect>>,
 }
 
-/// A host's status in a rollout. `index` and `state` identify the key version that `phase` refers to.
+/// A host's status in a rollout. `index` and `state` identify the version of the keys that `phase`
+/// refers to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedHost {
@@ -145,7 +147,8 @@ pub(crate) struct ListedHost {
     /// Whether an operator has drained the host.
     #[serde(default)]
     pub(crate) is_drained: bool,
-    /// Whether the host's last request predates the shared queue: it came from a 0.2.0 agent, or below cluster version 5.
+    /// Whether the host's last request used the old format, which does not describe the hook. This
+    /// is true for a 0.2.0 agent, and for a request made below cluster version 5.
     #[serde(default)]
     pub(crate) lacks_rule: bool,
     #[serde(default)]
@@ -184,8 +187,8 @@ pub(crate) struct OwnRecords {
     /// The host's services that have failed over elsewhere and need not come back, as keys normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
-    /// The announced keys whose removal every watching hook (such as a load balancer's) must confirm before the host reboots.
-    /// They are normalized by `to_service_keys`.
+    /// The service keys that load balancers and other watching hooks must drop before the host
+    /// reboots. The keys are normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) needs_followers: Vec<String>,
     /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.

@@ -26,10 +26,11 @@ pub(crate) struct HookProgress {
     pub(crate) has_rollout: bool,
     /// The index up to which the hook has rendered all changes, and successfully run its command and `verify`.
     pub(crate) applied: u64,
-    /// The index of the key version that the hook is currently applying.
+    /// The store index of the keys that the hook is currently applying.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u64>,
-    /// The index of the last attempted key version that failed, or was superseded before it could succeed.
+    /// The store index of the keys in the last attempt that failed, or was superseded before it
+    /// could succeed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) abandoned: Option<u64>,
     /// The hook's current failure, cleared by the next successful attempt.

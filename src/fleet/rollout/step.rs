@@ -12,7 +12,8 @@ use super::{
     Group, HookFacts, ListedBlocker, OutCause, QueuePlace, RebootQueueing, TurnNews, View,
 };
 
-/// The key of CoreOS's reboot lock. A caller that may write it may drain its own host for a reboot.
+/// The key of CoreOS's reboot lock. Write permission for this key lets a caller drain its own host
+/// for a reboot.
 pub(crate) const REBOOT_LOCK: &str = "/coreos.com/updateengine/rebootlock/semaphore";
 
 /// A host's progress in a rollout, as the API reports it.
@@ -79,7 +80,7 @@ pub(crate) enum Condition {
 pub(crate) enum RolloutStep {
     /// Reports that the host is up to date, which ends its turn.
     Applied { view: View },
-    /// Asks for permission to apply the key version `view`.
+    /// Asks for permission to apply the version `view` of the keys.
     Ask {
         view: View,
         condition: Condition,
@@ -102,7 +103,7 @@ pub(crate) enum RolloutStep {
 }
 
 impl RolloutStep {
-    /// Returns the key version that this step refers to, or `None` for `Leave`.
+    /// Returns the version of the keys that this step refers to, or `None` for `Leave`.
     pub(crate) fn view(&self) -> Option<&View> {
         match self {
             Self::Applied { view }
@@ -113,7 +114,8 @@ impl RolloutStep {
         }
     }
 
-    /// Returns a mutable reference to the key version that this step refers to, or `None` for `Leave`.
+    /// Returns a mutable reference to the version of the keys that this step refers to, or `None`
+    /// for `Leave`.
     pub(crate) fn view_mut(&mut self) -> Option<&mut View> {
         match self {
             Self::Applied { view }

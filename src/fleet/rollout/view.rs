@@ -61,8 +61,9 @@ impl View {
         }
     }
 
-    /// Builds [`View::state`] from two digests: `values` covers the keys with values, and `listing` also covers directories.
-    /// Both are shortened, to fit the 64 bytes that a record allows.
+    /// Builds [`View::state`] from two digests: `values` covers the keys that have values, and
+    /// `listing` also covers directories. Both are truncated, because a stored digest may have at
+    /// most 64 bytes.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
     }

@@ -14,8 +14,8 @@ use crate::fleet::rollout::{Cause, Group, View};
 /// The idle time after which a rollout ends even though some hosts (e.g. with a stopped hook) never requested the change.
 const QUIET_LIMIT: Duration = Duration::from_secs(60);
 
-/// The longest time for which a host counts towards `at-once` after its drain. A service that is still down then counts
-/// like any other failed instance.
+/// How long a host whose drain has ended may still count towards the `at-once` limit of unavailable
+/// hosts. After this time, a service that is still down is treated as an ordinary failure.
 const RETURN_LIMIT: Duration = Duration::from_secs(15);
 
 /// Finishes completed rollouts, and marks hosts that have returned from a drain as back in service.
@@ -134,7 +134,8 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
     !is_left_out && !is_dead && !is_faulty
 }
 
-/// Returns the key version that all required hosts have applied, provided that the services are up on at least one of them.
+/// Returns the version of the keys that all required hosts have applied, provided that the services
+/// are up on at least one of them.
 fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
     let expected = || {
         rollout
@@ -153,7 +154,7 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
     is_common.then_some(view)
 }
 
-/// Returns the key version being rolled out, if it has got past the canary stage.
+/// Returns the version of the keys being rolled out, if it has got past the canary stage.
 fn find_rolled_values(rollout: &Rollout) -> Option<&View> {
     if let RolloutState::Rolling { passed, .. } = &rollout.state {
         Some(passed)

@@ -1,4 +1,4 @@
-//! The drains of hosts, by an operator or for a reboot.
+//! Decides and records drains, which take a host out of service for maintenance or a reboot.
 
 use super::observations::Evidence;
 use super::queue::{Answer, Queue, admit};
@@ -13,7 +13,8 @@ pub(super) struct Drain<'a> {
     pub(super) cause: Cause,
     pub(super) reason: Option<&'a str>,
     pub(super) seen: u64,
-    /// Whether the sender may make other hosts wait.
+    /// Whether the sender is trusted, so that other hosts' turns and reboots may have to wait for
+    /// this drain.
     pub(super) is_trusted: bool,
     /// Whether the operator has forced the drain, even if it causes an outage.
     pub(super) is_forced: bool,
@@ -35,7 +36,8 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Check the reboot but do not leave it queued, because this request comes from a 0.2.0 agent, which cannot queue.
+        // Run the safety checks for the reboot, and then remove it from the queue. Only 0.2.0
+        // agents request a reboot this way, and they do not support queueing.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             state.update_host(host, |record| record.reboot = None);
@@ -152,8 +154,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // If an operator has released the host, other hosts no longer wait for it. Preserve that when a reboot ends, and
-        // when the host reboots during an operator's drain.
+        // Keep an operator's `rollout release` in effect when a reboot ends, or when the host
+        // reboots during an operator's drain. Otherwise other hosts would start waiting for this
+        // host again.
         let is_released = record
             .absence
             .as_ref()

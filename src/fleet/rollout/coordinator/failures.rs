@@ -1,4 +1,5 @@
-//! Attribution of failures. If the change is to blame, the rollout halts. If the host is, the rollout continues without it.
+//! Decides whether a failure is the fault of the change or of the host. A bad change halts the
+//! rollout, whereas a faulty host is skipped ("set aside").
 
 use super::observations::Evidence;
 use super::redundancy::{Member, list_members};
@@ -124,8 +125,8 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // If the values did not change, the turn applied an edit of the hook. Blame that edit, instead of treating the turn as
-    // a return to known-good values.
+    // Detect a turn that changed no values, and so must have applied a local edit of the hook.
+    // Blame that edit, instead of mistaking the turn for a return to known-good values.
     let has_same_values = rollout
         .known_good
         .first()
@@ -242,8 +243,8 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // Set the host aside if it is rolling back a live service. Otherwise it would retry forever, and restart the
-        // service each time.
+        // Continue the rollout without this host if it is rolling back a live service. Otherwise
+        // the host would retry forever, and restart the service each time.
         let has_live_service = participant
             .state
             .turn()
@@ -264,8 +265,9 @@ fn assign_blame(
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // If `verify` passed before the change, the hook manages an unannounced service that was still working.
-            // The host then does not count as down, even though all its announced services were.
+            // Do not count the host as down if the hook's `verify` command passed before the
+            // change. All announced services were down, but the hook evidently manages another
+            // service, which was working.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || misses_only_foreign_services(state, participant, report);

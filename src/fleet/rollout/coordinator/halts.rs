@@ -8,8 +8,8 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{ListedHalt, Obstacle, Phase, View};
 
 impl Rollout {
-    /// Returns the halt that blocks `view` for a client that is not registered in the rollout.
-    /// The participants' exemptions in [`Self::find_prohibition`] do not apply.
+    /// Returns the halt, if any, that forbids an unregistered client to apply `view`. Registered
+    /// hosts use [`Self::find_prohibition`], which allows more exceptions.
     pub(crate) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         self.halts()
             .find(|halt| halt.blocks(view) && !halt.exempts(host, view))
@@ -77,7 +77,8 @@ impl Rollout {
         is_last_good || is_idle && self.is_known_good(wanted) && is_running()
     }
 
-    /// Returns the last good key version, for a new host to use during a halt. Returns `None` if the host is not new.
+    /// Returns the last good version of the keys, for a new host to use during a halt. Returns
+    /// `None` if the host is not new.
     pub(crate) fn find_last_good(&self, participant: &Participant) -> Option<&View> {
         if !participant.hook.is_new {
             return None;
@@ -150,7 +151,8 @@ impl Rollout {
         }
     }
 
-    /// Halts the rollout with `new`, unless another host's halt already blocks the same key version.
+    /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
+    /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
         // Replace a halt caused by a hook file or a new host, because this failure is stronger evidence against the values.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
@@ -194,7 +196,9 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the new hosts whose hook files are untried, after another new host has failed with values known to work.
+    /// Halts the rollout only for hosts with the failed hook file or an untried new hook file.
+    /// Called when a new hook fails with values that work elsewhere, which points to its file as
+    /// the cause.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -207,7 +211,9 @@ impl Rollout {
         });
     }
 
-    /// Narrows or ends the halt after `host` has successfully applied the halted values. `before` is its previous record.
+    /// Re-evaluates the halt after `host` has successfully applied `view`. Success with the halted
+    /// values may end the halt, or limit it to suspect hook files. `before` is the host's previous
+    /// record.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -232,7 +238,8 @@ impl Rollout {
             return;
         }
 
-        // If the host recovered by reverting its hook file, suspect all other hosts' edits, since none is known to be a fix.
+        // If the host recovered by reverting its hook file, treat every other host's edited hook
+        // file as suspect, because no edit has been shown to work.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -266,7 +273,8 @@ impl Rollout {
         }
     }
 
-    /// Ends a halt whose host has since succeeded, or transfers it to another host that failed with the same values.
+    /// Ends the halt `refuted`, because the host that caused it has since succeeded. If another
+    /// host has failed with the same values, the rollout stays halted for that failure instead.
     fn hand_halt_over(&mut self, refuted: &Halt) {
         let successor = self.others(&refuted.host).find_map(|(host, other)| {
             let failure = other.state.failure()?;
@@ -337,7 +345,9 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Returns another host whose hook is recursive, if `hook` is not recursive and `view` matches no recursive host's keys.
+    /// Detects a mismatch of the `recursive` setting. If `hook` is not recursive, returns another
+    /// host whose hook is recursive. Returns `None` if any recursive host sees the same keys as
+    /// `view`.
     fn find_wider_hook<'a>(
         &'a self,
         host: &'a str,
@@ -361,7 +371,8 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the digests of new hooks' files that are waiting to restart a live service, and have not succeeded on any host.
+    /// Lists the file digests of untried new hooks, except on the host `except`. A new hook counts
+    /// if it is waiting for a turn, has not failed, and its file has not succeeded on any host.
     fn list_first_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

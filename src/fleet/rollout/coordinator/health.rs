@@ -92,7 +92,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Records a failing instance as disrupted by each hook that is currently running a command on its host.
+/// If the instance `key` is failing, adds it to the `disrupted` set of each hook that is applying
+/// or rolling back a change on `host`.
 fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     let is_failing = state
         .instance(host, key)
@@ -109,7 +110,8 @@ fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
 }
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
-    // Treat revision 1 as a migration too, because a fleet without earlier records never gets `is_migrating` set.
+    // Detect the coordinator's first run. An upgraded cluster has `is_migrating` set, whereas a
+    // cluster without earlier records is at revision 1.
     let is_first_observation = state.is_migrating || state.revision == 1;
 
     for (host, report) in evidence.observed.hosts {

@@ -42,8 +42,9 @@ impl FleetState {
         }
     }
 
-    /// Lists the announced keys whose removal every watching hook must confirm before `host` reboots.
-    /// Excludes a service's only instance, because a load balancer may refuse to drop its last backend.
+    /// Lists the service keys that load balancers and other watching hooks must drop before `host`
+    /// reboots. A service's only instance is excluded, because a load balancer may refuse to drop
+    /// its last backend.
     fn list_keys_to_confirm(&self, host: &str) -> Vec<String> {
         let absence = self
             .hosts

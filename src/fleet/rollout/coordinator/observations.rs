@@ -12,7 +12,8 @@ use crate::fleet::rollout::state::FollowerName;
 /// The time without a report after which a host is considered unreachable ("silent").
 pub(crate) const SILENCE: Duration = Duration::from_secs(10);
 
-/// The fleet as the leader sees it at one moment. All keys are in the form of `to_service_keys`.
+/// The fleet as the leader sees it at one moment. Service keys are normalized by `to_service_keys`,
+/// so they have no `v3:` prefix and no leading slash.
 pub(crate) struct Observations<'a> {
     /// The time on the leader's monotonic clock, from any origin.
     pub(crate) now: Duration,
@@ -69,7 +70,8 @@ pub(crate) struct ObservedService {
 pub(crate) enum AnnouncerState {
     #[default]
     Announced,
-    /// The announcer has written its key, and is waiting for watching hooks to apply it or for its stop delay to elapse.
+    /// The key is written, but load balancers may not use it yet. The announcer is waiting for the
+    /// hooks that watch the key, or for its configured stop delay.
     Settling,
     /// The key is still announced, but the last health check failed.
     Suspect,

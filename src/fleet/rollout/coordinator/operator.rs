@@ -56,8 +56,9 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Do not release an instance that has failed over or may still do so. Without a record of the failover, its
-            // host would keep waiting for the instance to come back.
+            // Keep tracking an instance whose service may still fail over to another host.
+            // Otherwise the failover would not be recorded, and this host would keep waiting for
+            // the instance to come back.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
@@ -68,7 +69,8 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
     });
 }
 
-/// Removes all records of a host. A halt that it caused remains while the rollout has other hosts.
+/// Removes all records of a host. A rollout that the host has halted stays halted while it has
+/// other hosts, unless the halt came from the hook's first run.
 pub(super) fn forget(state: &mut FleetState, host: &str) {
     let groups: Vec<Group> = state
         .hooks_of(host)

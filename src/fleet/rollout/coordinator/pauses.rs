@@ -23,7 +23,8 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Exempts `change` from the pause of each affected rollout if it is an undo. Any other change revokes that exemption.
+/// Updates the paused rollouts that watch the keys of `change`. If `change` is an undo, hosts may
+/// apply it despite the pause. Any other change revokes that exemption.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -70,7 +71,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Revokes an undo's exemption from a pause if applying it would also apply a key change that the history does not track.
+/// Stops letting an undo through a paused rollout if a watched key has also changed outside the
+/// change history. Hosts would otherwise apply that change along with the undo.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {
@@ -97,7 +99,8 @@ pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn Chang
 }
 
 impl Rollout {
-    /// Returns whether a pause prevents the participant from applying its requested key version.
+    /// Returns whether a pause prevents the participant from applying its requested version of the
+    /// keys.
     pub(super) fn is_paused_for(&self, participant: &Participant) -> bool {
         let (Some(pause), Some(wanted)) = (&self.pause, participant.wanted()) else {
             return false;

@@ -1,7 +1,9 @@
-//! Tells redundant services, such as web backends, from roles that move between hosts, such as a database's primary.
+//! Distinguishes redundant services, such as web backends, from services that fail over between
+//! hosts, such as a database's primary.
 //!
-//! Two announcements prove nothing by themselves, because a former primary keeps its key until its next check. A service
-//! is redundant once two instances have each passed a check after both were announced.
+//! Two announced keys do not prove redundancy, because a demoted primary keeps its key until its
+//! next health check. A service counts as redundant once two instances have each passed a check
+//! while both were announced.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,7 +109,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Recompute `had_peer` once the known peers are gone, so that the next new instance counts as a failover.
+            // Recompute `had_peer` once the service's other instances are gone. A stale `true`
+            // would keep a later failover to a new instance from being detected.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -242,8 +245,8 @@ fn has_given_way(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member
     has_stale_key && has_peer(member, members, Health::is_passing)
 }
 
-/// Returns whether the instance is expected back, because a turn or drain took it down while a peer was already announced.
-/// That peer's presence is then not a failover.
+/// Returns whether the instance must come back after the turn or drain that took it down. This
+/// holds if another instance was already announced beforehand, so that no failover has happened.
 fn owes_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

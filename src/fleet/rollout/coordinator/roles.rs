@@ -1,7 +1,8 @@
-//! Distinguishes the promotion of a replica from the loss of a service.
+//! Distinguishes the promotion of a replica from the failure of a service.
 //!
-//! A role is a service that only one host has at a time, such as a database's primary. A host that takes a role over may
-//! stop another service as a result, unless some host has been seen to run that service alongside the role.
+//! A *role* is a service that only one host provides at a time, such as a database's primary. A
+//! host that takes over a role may stop another service, such as its replica. That stop is not a
+//! failure, unless some host has been seen to run both services together.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstan
 /// The maximum size of [`ServiceInstance::companions`], the services seen running alongside an instance.
 const COMPANIONS_MAX: usize = 16;
 
-/// A service that only one host provides at a time, such as a database primary, as seen from a current or potential holder.
+/// One host's view of a service that runs on a single host at a time, such as a database primary.
+/// `host` holds the role, or may take it over.
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
@@ -59,7 +61,8 @@ fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut
     }
 }
 
-/// Resumes monitoring each service that a host stopped when it was promoted, and now runs again after a demotion.
+/// Resumes monitoring the services that have come back after a demotion, such as the replica
+/// service of a former primary.
 fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 

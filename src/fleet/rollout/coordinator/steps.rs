@@ -80,7 +80,8 @@ pub(super) fn take_step(
     Ok(answer)
 }
 
-/// Removes a host from a rollout. A halt that it has caused stays while the rollout has other hosts.
+/// Removes a host from a rollout, and removes the rollout if no host is left. In general, this does
+/// not end a halt that the host has caused.
 pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     let Some(rollout) = state.rollouts.get_mut(group) else {
         return;
@@ -167,8 +168,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
                 view: view.clone(),
                 ..Participant::default()
             };
-            // Assume a turn for a change that is already under way, because a restore or `host forget` has lost the
-            // record of it.
+            // Give an unregistered host a turn if it is already applying a change. The record of
+            // its turn was lost in a restore from backup or by `host forget`.
             if is_changing && !is_drained {
                 participant.begin(view, Some(Turn::assumed(revision)));
             }
@@ -176,8 +177,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Discard a confirmation whose revision is higher than that of the latest confirmation request (`probe`).
-    // It answers a request that was lost when the cluster was restored from a backup.
+    // Record which confirmation request (`probe`) the hook has answered. Ignore an answer that is
+    // newer than the latest request, because its request was lost in a restore from backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -284,7 +285,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
         return;
     };
 
-    // Keep the existing turn for an interrupted or retried change, so that blame uses the health before the first attempt.
+    // Keep the existing turn for an interrupted or retried change. The turn records the host's
+    // health before the first attempt, which decides whether a failure is blamed on the change.
     let continues_turn = matches!(participant.state, ParticipantState::Changing { .. })
         || participant.has_failed_with(view);
     let is_edit = participant.is_edit(view);
@@ -334,8 +336,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns whether the host's services are up before its turn. A host without announcers counts as down only if an
-/// earlier failure, not blamed on the change, left it broken.
+/// Returns the availability of the host's services before its turn. A host that announces no
+/// services counts as up, unless it is still broken by a failure that was not blamed on the change.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -356,7 +358,8 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
     availability
 }
 
-/// Records that a host is up to date. If that ends a turn, the observation of its services begins.
+/// Records that a host has successfully applied `view`. If this completes a change, starts
+/// monitoring the host's services for later failures.
 fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &HookFacts) {
     let &Step { group, host, .. } = step;
     let Some(before) = state.participant(host, group).cloned() else {

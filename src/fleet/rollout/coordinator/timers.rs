@@ -12,7 +12,7 @@ pub(super) enum Timer {
     Migrating,
     /// A host has stopped reporting.
     Silent(String),
-    /// No member has received a report from the host that runs a service instance.
+    /// An instance's key exists, but its announcer is missing from the host reports.
     Unreported(String, String),
     /// An instance is stopped deliberately.
     Stopped(String, String),
@@ -22,7 +22,8 @@ pub(super) enum Timer {
     Companion(String, String, String),
     /// An updated host has lost a service, possibly because it is being promoted to a vacant role such as primary.
     Promotion(Group, String),
-    /// A service that an updated host stopped when it was promoted is announced again.
+    /// A service is announced again after a promotion had stopped it, as when a primary becomes a
+    /// replica again.
     Regained(String, String),
     /// An updated host has lost a service, or its service has not returned.
     Lost(Group, String),

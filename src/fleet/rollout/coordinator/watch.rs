@@ -1,4 +1,5 @@
-//! Monitoring of hosts after their turns. A service that goes down first blocks the rollout, and halts it if it stays down.
+//! Monitors the services of hosts that have applied a change. If a service goes down, the other
+//! hosts wait. If the service stays down, the rollout halts.
 
 use std::time::Duration;
 
@@ -15,7 +16,8 @@ use crate::fleet::rollout::{Cause, Group};
 /// A recovered service must stay healthy for the same time, so that a crash loop also halts the rollout.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
-/// The maximum time by which a possible promotion to a vacant role (such as primary) postpones `LOSS_LIMIT`.
+/// How long `LOSS_LIMIT` may be suspended for a host that may be in the middle of a promotion, such
+/// as from replica to primary.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 /// The maximum time that a rollout waits for an updated host whose health is unknown.
@@ -35,7 +37,8 @@ struct Watched<'a> {
     former_role: Option<String>,
 }
 
-/// Updates the monitoring state of every updated host. Also lets hosts that were set aside retry once their retry is due.
+/// Updates the monitoring state of every host that has applied a change. Also lets the failed hosts
+/// that a rollout has skipped try again, once their retry is due.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -211,8 +214,9 @@ impl Watched<'_> {
         })
     }
 
-    /// Returns the key of the role whose takeover explains why instance `lost` stopped, as when a replica becomes primary.
-    /// Resets the loss timer while such a role is still vacant.
+    /// Checks whether the instance `lost` stopped because its host was promoted, as from replica to
+    /// primary. If so, returns the key of the new role. Resets the loss timer while a promotion is
+    /// still possible.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -277,7 +281,8 @@ impl Watched<'_> {
                 .any(|(_, participant)| participant.is_running())
     }
 
-    /// Lists the keys of the services that the host has taken over from another one since its observation began.
+    /// Lists the keys of the services that have failed over to this host, and are not yet in
+    /// `observed`.
     fn list_new_roles(&self, observed: &[String]) -> Vec<String> {
         let mut keys = self.list_passing();
         keys.retain(|key| !observed.contains(key) && self.role(key).has_predecessor());

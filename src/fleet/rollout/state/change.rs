@@ -40,7 +40,8 @@ pub(crate) struct CoveredHooks {
     pub(crate) trial: Trial,
 }
 
-/// The state of a hook's first attempt to apply a change's values. It matters if a later change overwrites them.
+/// Whether a hook has tried a change's values, and with what result. This helps decide the outcome
+/// if a later change overwrites those values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Trial {

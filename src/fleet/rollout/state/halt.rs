@@ -1,4 +1,4 @@
-//! The record of a failure that halted a rollout, and the key versions that it blocks.
+//! The record of a failure that halted a rollout, and the versions of the keys that it blocks.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,8 @@ pub(crate) struct Halt {
     pub(crate) step: String,
     /// The failed command's output, stored only by cluster version 5. Newer halts omit it, because it may contain secrets.
     pub(crate) output: String,
-    /// The first index after the failure at which a host saw different values, which are presumed to fix it.
+    /// The lowest store index after the failure at which a host saw different values. Those values
+    /// are presumed to be the fix.
     pub(crate) fixed_at: Option<u64>,
     /// The digests of other hosts' untried hook files, which may have the same mistake as the failed one.
     pub(crate) suspect_files: Vec<String>,
@@ -60,8 +61,9 @@ impl Halt {
         view.has_values_of(&self.view) && predates_fix
     }
 
-    /// Returns whether `host` may retry the failed values despite this halt. Only the host that caused the halt may do so,
-    /// and only if its failure replaced no file or the values now render different files.
+    /// Returns whether `host` may retry the failed values despite this halt. Only the host that
+    /// caused the halt may retry. Either its failed attempt must have replaced no file, or the
+    /// values must now render different files.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;

@@ -64,8 +64,9 @@ pub(crate) struct ServiceInstance {
     /// Whether another host also announced the service when a turn, drain or reboot last took this instance down.
     /// If so, that host's announcement is not evidence of a failover.
     pub(crate) had_peer: bool,
-    /// The keys of the host's other services that stayed healthy while this instance was the only one of its service.
-    /// They can run alongside this service, so a promotion to it (such as to primary) does not excuse their failure.
+    /// The keys of the host's other services that stayed healthy while this instance held a
+    /// single-host role, such as database primary. If such a service stops when a host is promoted
+    /// to the role, that counts as a failure.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,

@@ -44,17 +44,18 @@ pub(crate) struct Participant {
     pub(crate) passed_file: Option<String>,
     /// The digest of the hook file when the whole rollout last succeeded.
     pub(crate) succeeded_file: Option<String>,
-    /// The index of the last key version that the host reported as applied.
+    /// The index of the last version of the keys that the host reported as applied.
     pub(crate) applied_index: Option<u64>,
     /// The Unix time, in seconds, at which the host began its latest change.
     pub(crate) began_at: u64,
     /// The index of the keys that the host began to apply in its latest change.
     pub(crate) began_index: u64,
-    /// The Unix start time of the last successful change before the host's latest change.
+    /// The value of `began_at` for the host's previous successful change.
     pub(crate) earlier_began_at: u64,
     /// Whether a failed change overwrote the files rendered from `passed`. A rollback may have restored even older files.
     pub(crate) has_lost_passed_files: bool,
-    /// The index of the oldest key version that a rollback of the host's latest change may restore.
+    /// The index of the oldest version of the keys that a rollback of the host's latest change may
+    /// restore.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
@@ -92,7 +93,8 @@ pub(crate) struct HookSettings {
     pub(crate) is_new: bool,
 }
 
-/// The state of a host in a rollout. A `turn` field is `None` if the host had no live service, or was drained or released.
+/// The state of a host in a rollout. A `turn` field is `None` if the host needed no turn because it
+/// had no live service, or if its turn was revoked, for example by a drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum ParticipantState {
@@ -152,7 +154,8 @@ pub(crate) enum Availability {
     /// No instance has failed. This includes a host without instances.
     #[default]
     Up,
-    /// Some instances have failed. For a turn, this includes a lost service that has only just returned.
+    /// Some instances have failed. When a turn begins, a host also counts as degraded if a failed
+    /// service has only just recovered.
     Degraded,
     /// All instances have failed.
     Down,
@@ -177,7 +180,7 @@ pub(crate) enum SetAside {
     WasDown,
     /// Hosts that had not applied the change failed at the same time.
     SharedFailure,
-    /// The fleet runs these values, or has run them before.
+    /// The values are known to work, because other hosts run them or have run them before.
     KnownGood,
 }
 
@@ -185,8 +188,8 @@ pub(crate) enum SetAside {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TurnRequest {
     pub(crate) ticket: Ticket,
-    /// The key version that the host wants to apply. `None` while the host is unresponsive, so that the request keeps
-    /// its place in the queue but delays no other host.
+    /// The version of the keys that the host wants to apply. `None` while the host is unresponsive,
+    /// so that the request keeps its place in the queue but delays no other host.
     pub(crate) wanted: Option<View>,
     /// Whether the host has no live service, and so needs no turn.
     pub(crate) is_idle: bool,
@@ -202,7 +205,8 @@ pub(crate) struct TurnRequest {
 pub(crate) enum Priority {
     /// The host has returned from a drain, and goes first until it has applied the current values.
     CatchingUp,
-    /// The host has rolled back, and tries the next change first, so that a second bad value reaches no further host.
+    /// The host has rolled back a failed change. It tries the next change first, so that another
+    /// bad value does not disrupt a second host.
     Canary,
     #[default]
     Normal,
@@ -341,7 +345,8 @@ impl Participant {
     }
 
     /// Returns whether the hook is applying or rolling back a change, with or without a turn.
-    /// A pending request for a turn means that the change was interrupted.
+    /// Returns false if the hook is requesting a turn again, because its change was then
+    /// interrupted.
     pub(crate) fn is_changing(&self) -> bool {
         matches!(self.state.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
     }
@@ -551,7 +556,8 @@ impl Participant {
         }
     }
 
-    /// Suspends an unresponsive host's request for a turn, so that it delays no other host until it is repeated.
+    /// Suspends an unresponsive host's request for a turn. The request keeps its place in the
+    /// queue, but delays no other host until its host asks again.
     pub(crate) fn suspend_request(&mut self) {
         if let Some(request) = &mut self.request {
             request.wanted = None;

@@ -50,8 +50,9 @@ pub(crate) enum RolloutState {
     Idle,
     /// No host has applied the change successfully yet, so only one healthy host at a time may try it.
     Canary,
-    /// A host has successfully applied the key version `passed`, so up to `at-once` hosts may now apply it concurrently.
-    /// `is_edit` tells whether that host also had an edited hook file or template.
+    /// A host has successfully applied the version `passed` of the keys, so up to `at-once` hosts
+    /// may now apply it concurrently. `is_edit` tells whether that host also had an edited hook
+    /// file or template.
     Rolling {
         passed: View,
         is_edit: bool,
@@ -73,8 +74,8 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The index that a host must already have passed to apply the undo. A host further behind would pick up other
-    /// changes too.
+    /// A host may apply the undo only if it has already applied the keys at a higher index than
+    /// this. A host that is further behind would pick up other changes along with the undo.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -123,8 +124,9 @@ impl Rollout {
         self.succeeded.as_ref().map_or(0, |view| view.index)
     }
 
-    /// Returns the key version that a rollback restores: the newer of the last known-good version and `succeeded`.
-    /// `succeeded` can be newer, because a change can succeed while a later change keeps the rollout running.
+    /// Returns the version of the keys that a rollback restores: the newer of `known_good[0]` and
+    /// `succeeded`. The two can differ, because `known_good` is updated only when the rollout ends,
+    /// and a later change may keep the rollout running.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -143,7 +145,8 @@ impl Rollout {
             return false;
         };
 
-        // Assume an edit if the host's history is unknown, as it is after `host forget`.
+        // Assume that the hook file was edited if the host's last success is unknown, as it is
+        // after `host forget`.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
         passed.has_values_of(view) && (*is_edit || !may_be_edit)

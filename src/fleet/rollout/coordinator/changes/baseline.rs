@@ -1,4 +1,5 @@
-//! A rollout's baseline: the keys and hook files that last succeeded on all hosts. Only later changes can be blamed.
+//! Maintains each rollout's baseline: the keys and hook files that last succeeded on all hosts. A
+//! failure can be blamed only on changes made after the baseline.
 
 use super::hooks::{FleetHooks, has_working_files};
 use crate::fleet::rollout::coordinator::completion::is_expected;
@@ -7,7 +8,8 @@ use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
 use crate::fleet::rollout::{Group, View};
 
-/// Advances each rollout's baseline to the newest key version that all its hosts have applied successfully.
+/// Advances each rollout's baseline to the newest version of the keys that all its hosts have
+/// applied successfully.
 pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     let before = state.clone();
     let fleet = FleetHooks::new(&before, reports);
@@ -32,7 +34,8 @@ pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     }
 }
 
-/// Returns the newest key version that succeeded on all hosts, or `None` while a host is failing or its health is uncertain.
+/// Returns the newest version of the keys that succeeded on all hosts, or `None` while a host is
+/// failing or its health is uncertain.
 fn find_succeeded<'a>(
     fleet: FleetHooks<'_>,
     group: &Group,
@@ -63,7 +66,8 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Ignore a hook that cannot run. While a change is in progress, wait for it instead, as it may just be restarting.
+        // Skip a hook that cannot run, but only if no change is in progress. During a change the
+        // baseline waits for the hook, which may just be restarting.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

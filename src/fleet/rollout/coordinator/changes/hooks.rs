@@ -111,8 +111,8 @@ impl<'a> KnownHook<'a> {
         report.hook_keys.get(&self.group.hook)
     }
 
-    /// Returns whether an edit changed the key that identifies the hook's rollout, while the hook is still registered
-    /// under the old key.
+    /// Returns whether this hook is still registered in its previous rollout. A hook's first
+    /// watched key identifies its rollout, so editing that key moves the hook to another rollout.
     pub(super) fn is_in_previous_rollout(&self) -> bool {
         if self.registered.is_some() || self.hook_key().is_none() {
             return false;
@@ -122,7 +122,8 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns the host's rejection of a hook definition, if this entry tracks the loading of that definition from a key.
+    /// Returns why the host refused to load the hook definition in `group.key`. Applies only to a
+    /// `hooks-from` entry, which tracks the loading of one definition.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -148,7 +149,8 @@ impl<'a> KnownHook<'a> {
         self.reported.map(|reported| &reported.progress)
     }
 
-    /// Returns the index of the last key version that the hook applied, or 0 if there is none.
+    /// Returns the index of the last version of the keys that the hook applied, or 0 if there is
+    /// none.
     pub(super) fn applied_index(&self) -> u64 {
         match (self.registered, self.progress()) {
             (Some((_, participant)), _) => participant.applied_index.unwrap_or(0),
@@ -207,7 +209,9 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Removed);
         };
 
-        // Check for an ongoing failure too, because an edited `verify` can fail on keys that were already applied.
+        // Do not count the change as applied if the hook has been failing since before it.
+        // `applied` alone is not enough, because an edited `verify` command can fail on keys that
+        // were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -313,8 +317,11 @@ impl<'a> KnownHook<'a> {
         self.rate_turn(rollout, participant, since)
     }
 
-    /// Returns the key of a service instance that failed after the host applied the change following index `since`.
-    /// This catches failures after the rollout's own monitoring has ended, while other hooks are still applying the change.
+    /// Returns the key of a service instance that failed after the host applied a change. `since`
+    /// is the index just before that change.
+    ///
+    /// A rollout stops monitoring services when it ends. This catches later failures, while other
+    /// hooks are still applying the same change.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
@@ -381,7 +388,8 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // Report a new host that fell back to the last good values as halted, because it may retry those values forever.
+        // Report `Halted` for a new host that is using the last good values in place of the halted
+        // change. The host may retry those values forever, which would leave the change pending.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -457,7 +465,8 @@ impl<'a> KnownHook<'a> {
     }
 }
 
-/// Returns whether the host's last applied files are presumed to work, with no failure, unhealthy turn or restore since then.
+/// Returns whether the host's last applied files are presumed to work. They are not after a failed
+/// change, after a cluster restore, or during a turn that began with a service down.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
     let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
 

@@ -18,9 +18,11 @@ const WRITES_MAX: usize = 64;
 /// The maximum age, in seconds, of the changes that get a record when the coordinator first reads the history.
 const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
 
-/// Creates a record for each new change that a hook watches, and marks the in-progress changes that it overwrites.
+/// Creates a record for each new key change that a hook watches. If a new change overwrites a
+/// change in progress, marks the earlier change as replaced.
 ///
-/// Must run before a host's request is processed, so that it sees the hooks as they were before the change.
+/// Call this before processing a host's request, so that the record captures the hooks as they were
+/// before the change.
 pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     state: &mut FleetState,
     observed: &Observations<'_>,
@@ -131,8 +133,8 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
         return;
     }
 
-    // Point to the latest replacement, because a client waiting for the earlier change goes on to wait for the
-    // current values.
+    // Store the ID of the latest replacement, because a client that waits for `earlier` goes on to
+    // wait for the change that wrote the current values.
     record.replacement = Some(Replacement {
         id: later.id,
         since: record.replacement.map_or(later.since, |first| first.since),

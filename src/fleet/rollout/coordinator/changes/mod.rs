@@ -73,8 +73,8 @@ pub(super) fn observe(
         }
     }
 
-    // Advance the baselines again, in case a change has just finished. A baseline can skip hooks that cannot run only while
-    // no change is in progress, and a new change may arrive before the next decision.
+    // Advance the baselines again, in case a change has just finished. A hook that cannot run holds
+    // its baseline back during any change, and the next change may arrive before the next decision.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

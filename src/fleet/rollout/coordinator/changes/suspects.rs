@@ -1,4 +1,5 @@
-//! The possible causes of a failure: all that has changed for a hook since it last succeeded.
+//! Lists the possible causes ("suspects") of a hook's failure: the key changes and local edits
+//! since the hook last succeeded. A change is undone automatically only if it is the sole suspect.
 
 use super::hooks::{FleetHooks, KnownHook};
 use crate::fleet::hook_source::Rejection;
@@ -9,7 +10,8 @@ use crate::fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 /// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
 const CHANGES_MAX: usize = 64;
 
-/// A failure for which the keys or the hook file may be to blame: a halt, or a failure of a hook without a rollout.
+/// A hook failure whose cause is to be found. It comes from a halted rollout, a failing hook that
+/// uses no rollout, or a rejected hook definition.
 pub(super) struct Incident<'a> {
     pub(super) hook: KnownHook<'a>,
     /// The store index of the keys that the hook failed to apply.
@@ -120,7 +122,8 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Returns the failure to load a hook from a key that has changed after the index `since`.
+    /// Returns an incident if the host has rejected a hook definition, unless a local hook merely
+    /// shadows the definition. `since` is the index just before the definition changed.
     pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
         let rejected = hook.find_rejection()?;
         if rejected.kind == Rejection::Shadowed {
@@ -239,8 +242,8 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Also treat a hook without a baseline as new. This happens after its first watched key is replaced, or after a
-        // rejected definition is fixed.
+        // Also treat the hook as new if it has no recorded success (`baseline` is 0). This happens
+        // when its first watched key is replaced, or when a rejected definition is fixed.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

@@ -1,5 +1,7 @@
-//! Per-change history that later reports would overwrite: which hooks were already failing before the change, and
-//! whether its values were tried before a later change replaced them.
+//! Records two facts about each change in progress, because later host reports no longer show them:
+//!
+//! - which hooks were already failing before the change;
+//! - whether a hook tried the change's values before a later change overwrote them.
 
 use super::hooks::{FleetHooks, KnownHook};
 use crate::fleet::rollout::Phase;
@@ -28,7 +30,8 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     change.covered = all_covered;
 }
 
-/// Returns the highest index, up to `since`, of a key version that is failing on the hook or halting its rollout.
+/// Returns the latest store index, up to `since`, at which the hook's keys are known to fail. Both
+/// the hook's own failure and a halt of its rollout count.
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 

@@ -16,7 +16,8 @@ use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
-/// The grace period for a hook to retry, before a failure that the change did not cause makes the outcome final.
+/// How long to wait for a hook to retry before finalizing a change's outcome, when the hook's
+/// failure is not blamed on that change.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// The grace period before a change fails because a hook cannot run. The hook may be restarting or reconnecting.

@@ -36,8 +36,9 @@ impl Answer {
     }
 }
 
-/// Decides whether the queued turn or reboot `id` may begin, and updates the requests that it overtakes.
-/// `is_overdue` means that it has timed out waiting for a higher-priority host.
+/// Decides whether the queued turn or reboot `id` may begin. If so, updates the earlier requests
+/// that `id` overtakes. `is_overdue` means that the requester has timed out waiting for a
+/// higher-priority host.
 pub(in crate::fleet::rollout::coordinator) fn admit(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -59,7 +60,8 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_passed(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // Drop an overtaken request that was ready, because its host did not begin before the requester timed out.
+            // The requester timed out waiting for the hosts ahead of it. Drop this earlier request,
+            // because its host was free to begin but did not.
             Some(_) if is_ready => None,
             // Reset a blocked request's overtake count, because the host that it waits for may be dead.
             Some(_) => Some(Ticket::new(ticket.number)),
@@ -133,8 +135,10 @@ fn update_ticket(
 impl<'a> Queue<'a> {
     /// Decides whether an operator may drain `host` now.
     ///
-    /// The drain waits for a needed peer that is about to return, and for a failing load balancer hook. Otherwise,
-    /// taking down a service's last instance causes only a warning, because scripts expect a drain to succeed.
+    /// The drain must wait while a load balancer's hook is failing. It must also wait if `host` has
+    /// the last healthy instance of a service and another instance is about to return. If no
+    /// instance is about to return, the drain succeeds with a warning, because scripts expect a
+    /// drain to succeed.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self

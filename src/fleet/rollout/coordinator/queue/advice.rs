@@ -85,8 +85,11 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns the last-instance blocker that also applies to `id`, if `id` waits for a host that keeps failing its turns.
-    /// Without this, two failing hosts could alternate turns forever, and the wait would never be reported as stuck.
+    /// Looks for a lasting cause behind a wait for a host that keeps failing its turns. Returns a
+    /// blocker if the request `id` would also take down the last healthy instance of a service.
+    ///
+    /// Without this, two failing hosts could alternate turns forever, and the wait would never be
+    /// reported as stuck.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -113,8 +116,8 @@ impl Queue<'_> {
         })
     }
 
-    /// Returns whether no pending turn or reboot can clear `blocker`. False for halts and failed hosts, which are
-    /// reported separately.
+    /// Returns whether the wait needs intervention, because no pending turn or reboot can clear
+    /// `blocker`. Returns false for halts and failed hosts, which are reported separately.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
@@ -165,7 +168,8 @@ impl Queue<'_> {
         Some(group)
     }
 
-    /// Returns whether a host is in a turn or a reboot, or is about to begin one that may repair it.
+    /// Returns whether `host` may return to service without intervention: it is in a turn or a
+    /// reboot, is about to begin either, or is waiting for its services to come back.
     fn is_progressing(&self, host: &str) -> bool {
         let is_silent = self.state.is_silent(host);
         let is_at_work =

@@ -60,10 +60,11 @@ pub(super) struct Waiter<'a> {
 pub(super) enum Rank {
     /// The host's service is down, so the change can only help.
     Down,
-    /// The host has rolled back, or catches up after a drain.
+    /// The host has rolled back a failed change, or is catching up on changes after a drain.
     First,
     Normal,
-    /// An operator has released the host, or the host is retrying a failure that was not blamed on the change.
+    /// An operator has told the rollout to continue without the host, or the host is retrying after
+    /// a failure that was not blamed on the change.
     Last,
 }
 

@@ -1,4 +1,5 @@
-//! Blocking of a rollout while an already updated host has lost a service, except for turns that may repair a host.
+//! Keeps a change from spreading while a service is down on a host that has already applied it.
+//! Turns that may repair a host are still allowed.
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, Hook, Rank, Waiter};
@@ -48,7 +49,9 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Returns a blocker if a host that has recovered requests a change that has already broken a service on another host.
+    /// Returns a blocker if the requested change has already broken a service on another host.
+    /// Applies only if the requester's own services have recovered, since it then needs no urgent
+    /// repair.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,

@@ -78,7 +78,8 @@ impl<'a> Queue<'a> {
         self.waiters.is_empty()
     }
 
-    /// Returns the reason why a waiter may not begin, in the form that the programs of 0.3.0 can parse.
+    /// Returns why `host` must wait for its turn or reboot, in the form that 0.3.0 clients can
+    /// parse.
     pub(crate) fn find_obstacle(&self, host: &str, group: Option<&Group>) -> Option<Obstacle> {
         Some(
             self.verdicts

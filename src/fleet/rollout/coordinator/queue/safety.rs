@@ -61,7 +61,9 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // Allow a retry if the failure replaced no files, or if the host has nothing to roll back to.
+        // Keep a host that the rollout has skipped from repeating its failed change, until a retry
+        // is granted. Always allow the retry if the failure replaced no files, or if the host has
+        // nothing to roll back to.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -111,8 +113,9 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether the host of `other` is waiting for a turn that cannot begin until `planned` has repaired a service.
-    /// Counting `other` towards `at-once` would then deadlock the two hosts.
+    /// Returns whether `other.host` cannot get its turn until `planned` has repaired a service. In
+    /// that case `other` must not count towards the `at-once` limit, or the two hosts would wait
+    /// for each other.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -155,7 +158,8 @@ impl<'a> Safety<'a> {
         is_paused_by_loss || failed_services.any(has_last_instance)
     }
 
-    /// Returns a blocker if other hosts' reboots, returns from drains or hooks already use up the waiter's `at-once` limit.
+    /// Returns a blocker if too many other hosts are out of service for the waiter's `at-once`
+    /// limit. Turns, failed changes, reboots and hosts returning from a drain can all count.
     fn check_capacity(
         &self,
         waiter: &Waiter<'a>,
@@ -188,7 +192,8 @@ impl<'a> Safety<'a> {
             .map(to_blocker)
     }
 
-    /// Returns whether a disruption counts towards a waiter's `at-once`.
+    /// Returns whether `disruption` counts towards the waiter's `at-once` limit on hosts that are
+    /// out of service.
     pub(super) fn uses_capacity(&self, disruption: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         let is_same_rollout = disruption.is_in_rollout_of(&waiter.planned);
         let is_exempt = match disruption.kind {
@@ -208,8 +213,8 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // For a reboot, count only the turns of hosts that share a rollout with it, because the reboot lock limits
-        // other reboots.
+        // The waiter is a reboot. Count only hooks on hosts that share a rollout with the rebooting
+        // host. Other reboots do not count, because the reboot lock already limits them.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -317,9 +322,11 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Include instances that this turn has already withdrawn, because a load balancer that rejected an empty
-        // backend list still routes to them. Do so only if a substitute exists: otherwise the balancer cannot recover
-        // until the turn ends.
+        // Also check the instances that this turn has already withdrawn. A load balancer still
+        // routes to them if it rejected an empty backend list.
+        //
+        // Skip an instance that has no healthy substitute, because the load balancer then cannot
+        // recover until this turn ends.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -422,8 +429,9 @@ impl<'a> Safety<'a> {
         announced.iter().find(is_substitute).cloned()
     }
 
-    /// Returns whether `key` is named after another host that is running a hook for the first time and has not yet
-    /// reported the key.
+    /// Returns whether `key` appears to belong to another host that is still being set up. That
+    /// host is named in the key, is running a hook for the first time, and has not reported the key
+    /// yet.
     fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
         key.split('/')
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
@@ -457,8 +465,9 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Avoid a deadlock if the peer's host is itself waiting for a turn: count the peer as available when the requesting
-        // host must go first. A broken host always goes first, because it may repeat its rollback at any time.
+        // Count the peer as available if its host is waiting for a turn behind the requester.
+        // Otherwise the two hosts would deadlock. A requester whose change has failed always goes
+        // first, because it may repeat its rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -471,8 +480,9 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // A failed hook may repeat its rollback at any time, so it disqualifies the peer if it is known to affect the peer's
-        // service. After the failure of any other hook, rely on the peer's announcement.
+        // If the disruption is a failed hook, count the peer as unavailable only if the hook is
+        // known to affect the peer's service. Such a hook may take the service down at any time by
+        // repeating its rollback.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));

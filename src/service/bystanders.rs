@@ -1,5 +1,6 @@
-//! Rollout steps from bystanders, which are enrolled clients rather than workers or members. Their hooks take no turns and
-//! cannot halt other hosts, so their state is not replicated.
+//! Handles rollout requests from "bystanders": hosts that are enrolled as clients, not as workers
+//! or members. Their hooks take no turns and cannot halt other hosts, so their state is not
+//! replicated.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

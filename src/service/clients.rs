@@ -1,4 +1,5 @@
-//! The certificates of the clients that an administrator enrols.
+//! Issues and renews the managed TLS certificates of clients, such as CI or a laptop, which an
+//! administrator enrols.
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
@@ -55,8 +56,9 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Send the terms whenever an expiry is set, even below cluster version 5. Such a cluster then refuses the
-            // change, instead of enrolling a client that never expires.
+            // Include `terms`, which carries the expiry, even below cluster version 5 if an expiry
+            // is set. Such a cluster then refuses the change, instead of enrolling a client that
+            // never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

@@ -1,4 +1,5 @@
-//! The requests that begin and end drains, for an operator or for a reboot.
+//! Handles the requests that begin and end a drain, which takes a host out of service for
+//! maintenance or a reboot.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,8 @@ use crate::fleet::rollout::{
 };
 use crate::membership::reports::Reports;
 
-/// How long a drain waits for its host's latest report. The leader later adds any services that the drain has missed.
+/// How long a drain request waits for the host's latest report, which lists its services. After a
+/// timeout, the leader adds any missing services to the drain later.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The maximum wait with [`DrainMode::Wait`]. It is well below the 30 s response timeout of released clients.

@@ -34,8 +34,8 @@ impl Service {
         Ok(self.free_reboot_lock(is_own).await? || had_records)
     }
 
-    /// Evicts a worker that shares its name with a member. Only the worker's reboot ends, because the other records under
-    /// that name belong to the member.
+    /// Evicts a worker that has the same name as a member. Only the worker's reboot lock and reboot
+    /// drain are removed, because the other records under that name belong to the member.
     async fn evict_namesake(&self, name: &str, view: &View) -> Result<(), RecordError> {
         let has_name = |holder: &RebootHolder| holder.host.as_deref() == Some(name);
         self.free_reboot_lock(|holder| holder.is_worker && has_name(holder))

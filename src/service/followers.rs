@@ -65,8 +65,8 @@ impl Service {
         // Fetch the other members' reports, because their change notifications can be lost.
         let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
 
-        // Wait for the index of the key's last change. `query.index` may be later, and a follower never reaches an index
-        // for which it sees no event.
+        // Look up the index at which the key last changed, and wait for that index. `query.index`
+        // may be higher, and a follower advances only when its own keys change.
         let store = self.applied().store.clone();
         let changed_at = store.find_last_change(query.api, &query.key, query.index);
 

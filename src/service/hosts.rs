@@ -28,7 +28,7 @@ use crate::store::codec::encode_host_change;
 /// How long a host must be silent, as seen by the leader, before a different key may enrol under its name.
 pub(super) const SILENCE: Duration = Duration::from_secs(60);
 
-/// The interval at which a follower passes check-ins on to the leader.
+/// The interval at which a follower forwards the workers' check-ins (heartbeats) to the leader.
 const RELAY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The rate limit for new enrolments at one member.
@@ -320,8 +320,11 @@ impl Service {
         Ok(response.unwrap_or_else(|| self.handle_presence(&request)))
     }
 
-    /// Enrols a worker, or records that an enrolled host is alive. An enrolled host needs no valid join token. If it sends a
-    /// new token that would be refused, the check-in succeeds with `Some(reason)`.
+    /// Enrols a worker, or records that an enrolled host is alive.
+    ///
+    /// An enrolled host needs no valid join token. If the host presents a new token that is
+    /// unacceptable, the check-in still succeeds, and returns the token's error as
+    /// `Ok(Some(error))`.
     pub(crate) async fn check_in(
         &self,
         application: &Application,
@@ -393,9 +396,11 @@ impl Service {
         self.commit(&change).await
     }
 
-    /// Finds the enrolment of a host that checks in. The enrolment may list no current CA, for example after restoring a
-    /// backup from before a secret rotation. The host is then still accepted if it presents an endorsement from a current
-    /// CA.
+    /// Finds the enrolment of a host that checks in.
+    ///
+    /// The enrolment may list only old CAs, for example after restoring a backup from before a
+    /// secret rotation. The host is then accepted if it presents an endorsement, which proves that
+    /// it has received a current CA.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
         let key = application.key;
         let tls = &self.registrar()?.tls;

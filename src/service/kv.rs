@@ -42,9 +42,11 @@ impl Service {
 
     /// Commits a write or a transaction, and redacts the result for the caller.
     ///
-    /// The command identifies the access rules under which it was authorized. If the rules change before it is applied, it
-    /// has no effect, and is authorized and proposed again. The same happens if the change history starts tracking its key
-    /// in the meantime. `author` is called only for tracked keys.
+    /// The log entry carries a hash of the access rules that authorized it. The entry has no effect
+    /// if, before it is applied, the rules change or the change history starts tracking its key.
+    /// The command is then authorized and proposed again.
+    ///
+    /// `author` is called only for keys that the history tracks.
     pub(crate) async fn write(
         &self,
         caller: &Principal,
@@ -64,8 +66,9 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules changed since the last attempt, return `RulesChanged` instead of a denial, so that the
-                // client retries. The earlier rules may not have required a login, so its credentials may have been ignored.
+                // Return `RulesChanged` instead of a denial if the access rules changed since the
+                // last attempt, so that the client retries. The client's credentials may have been
+                // ignored, if the earlier rules required no login.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

@@ -1,5 +1,5 @@
-//! Tracks when each enrolled key was last used. A key counts as in use while it has an open connection, which covers long
-//! watches and adds no cost per request.
+//! Tracks when each enrolled host's TLS key was last used. A key counts as in use while it has an
+//! open connection. Tracking connections covers long watches, and adds no cost per request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -70,7 +70,7 @@ use crate::membership::Administration;
 use crate::net::managed::MemberTls;
 use crate::store::{self, ClusterTime, WallTime};
 
-/// The time without a response from the driver after which the member counts as stalled.
+/// How long the Raft driver thread may take to respond before the member counts as stalled.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The client operations of one member.
@@ -81,7 +81,7 @@ pub(crate) struct Service {
     watches: AtomicU64,
     tokens: v3::Tokens,
     pub(crate) passwords: passwords::Passwords,
-    /// Held by the request that polls for a change of the drains.
+    /// A lock that lets only one waiting request at a time poll for drain changes.
     drain_poller: tokio::sync::Mutex<()>,
     bystanders: bystanders::Bystanders,
     coordination: OnceLock<coordination::Coordination>,
@@ -144,7 +144,7 @@ impl Service {
         Self::with_tls(handle, limits, None)
     }
 
-    /// Creates the service as [`Service::new`] does. With managed TLS it enrols hosts.
+    /// Creates the service. If `managed` is set, the member uses managed TLS and can enrol hosts.
     pub(crate) fn with_tls(
         handle: Handle,
         limits: V3Limits,

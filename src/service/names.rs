@@ -11,9 +11,11 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// Upper limit on how long a turn's previous holder must be silent before a harmless step (one that takes no service down)
-/// may proceed. The limit is needed because a long-delayed request from the old daemon makes a restarted one look like a
-/// clone.
+/// The longest silence required of the daemon that holds a turn, before another daemon with the
+/// same name may make a request that takes no service down.
+///
+/// Without this cap, one long-delayed request from the old process would make a restarted daemon
+/// look like a clone indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The tolerance when comparing a daemon's uptime with the age of a turn. It covers delayed grants and clock skew.
@@ -61,10 +63,12 @@ impl Service {
     }
 }
 
-/// Fences off a rollout step if another daemon with the same host name may hold the turn. Returns the verdict to send
-/// instead of applying the step, or `None` if the step may proceed.
+/// Blocks a rollout request if another daemon with the same host name, such as a clone, may hold
+/// the turn. Returns the verdict to send instead of applying the request, or `None` if the request
+/// may proceed.
 ///
-/// The check cannot race with a new grant, because any turn granted in the meantime makes the step outdated.
+/// The check cannot race with a new grant, because any turn granted in the meantime makes the
+/// request outdated.
 pub(super) async fn fence_copies(
     store: &Store,
     reports: &Reports,
@@ -104,7 +108,8 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Do not wait for the holder to go silent: an unfinished change on the sender's disk shows that it held the turn.
+        // Require only the minimum silence of the holder, because an unfinished change on the
+        // sender's disk shows that the sender's machine held the turn.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
@@ -128,7 +133,8 @@ pub(super) async fn fence_copies(
 
 /// Returns the verdict that makes a hook repeat its step later.
 fn wait_for_namesake(name: &str, step: &RolloutStep) -> Verdict {
-    // Use `Outdated` for steps other than `Ask`: hooks expect `Wait` only when asking, and retry outdated steps after a pause.
+    // Respond with `Wait` only to `Ask`, because hooks expect it nowhere else. For other steps,
+    // `Outdated` makes the hook retry after a pause.
     if matches!(step, RolloutStep::Ask { .. }) {
         Verdict::Wait(Obstacle::Busy {
             host: name.to_owned(),

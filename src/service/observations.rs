@@ -1,4 +1,6 @@
-//! The reports of the hosts, translated into the coordinator's observations.
+//! Converts the hosts' status reports into input for the rollout coordinator. Each report is
+//! checked against its sender's permissions, because reports can delay or undo changes on other
+//! hosts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

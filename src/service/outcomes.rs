@@ -317,7 +317,8 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes a "definition loaded" result if the same hook also has a result of its own.
+/// Removes each result that only says that a host has loaded a hook's definition, if the result of
+/// running that hook is listed too.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

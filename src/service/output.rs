@@ -179,8 +179,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // If the step's sender was not authenticated, show the output only to root. Any local user could have forged the step
-    // with a shorter key list, to see output about keys that the user may not read.
+    // Show the output only to root if the failure came from an unauthenticated sender. A local user
+    // could have forged that request with fewer keys than the hook watches, to pass the permission
+    // check for the output.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -32,8 +32,9 @@ impl Service {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Lists records like [`Service::list_records`], including the rollouts that overlap `query.prefixes`. First asks the
-    /// hosts of the rollouts in `query.probe` to confirm their files.
+    /// Lists records like [`Service::list_records`], plus the rollouts that overlap
+    /// `query.prefixes`. Before listing, asks the hosts of each rollout in `query.probe` to confirm
+    /// that they are up to date.
     pub(crate) async fn query_records(
         &self,
         caller: &Principal,
@@ -85,8 +86,8 @@ impl Service {
         Ok(host_drains)
     }
 
-    /// Waits for a read barrier if this member's records are older than revision `after`. Otherwise it needs no quorum. Call
-    /// it before [`Service::wait_for_drains`].
+    /// Waits for a read barrier if this member's records are older than revision `after`. Otherwise
+    /// returns at once, even without a quorum. Call this before [`Service::wait_for_drains`].
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
             self.barrier().await?;
@@ -173,8 +174,9 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // With several keys, check for both an unreadable key and unreadable keys below it. The host reports the
-                    // missing permission for only one key, and the other keys may lack a different one.
+                    // If the hook watches several keys, check both the key and its subtree. `gap`
+                    // describes the missing permission for only one key, and another key may lack a
+                    // different permission.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -263,7 +265,8 @@ impl Service {
         response.news = Some(news);
     }
 
-    /// Releases everything that `host` holds and other hosts wait for. Returns whether the records changed.
+    /// Revokes the turns and the queued reboot of `host`, so that other hosts stop waiting for it.
+    /// Returns whether the records changed.
     pub(crate) async fn release_host(&self, host: &str) -> Result<bool, RecordError> {
         let store = self.read_latest().await?;
         let change = Change::ReleaseHost {
@@ -362,7 +365,8 @@ impl Service {
         let verdict = match written.await?.result {
             Ok(_) => Verdict::Accepted,
             Err(_) if self.applied().store.has_coordinator() => return Ok(None),
-            // Make the caller retry. The dry run above then reports why the change is refused, without another write.
+            // Report `Outdated`, so that the caller retries. On the retry, the dry run above finds
+            // the reason for the refusal without another write.
             Err(_) => Verdict::Outdated,
         };
         Ok(Some(Committed {

@@ -1,4 +1,5 @@
-//! The renewal of a host's announced keys in one log entry.
+//! Renews the TTLs of all of a host's announced keys in one Raft log entry, instead of one entry
+//! per key.
 
 use std::time::Duration;
 

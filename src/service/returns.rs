@@ -90,7 +90,8 @@ pub(super) fn list_services(reports: &Reports, host: &str, with_stopped: bool) -
     )])
 }
 
-/// Returns whether the host's report is current, and each running service has been announced for at least its stop delay.
+/// Returns whether the host's report is current, and each running service has been announced long
+/// enough for load balancers to pick it up.
 fn is_back(reports: &Reports, host: &str) -> bool {
     let (items, is_current) = reports.list_services(host);
     let is_settled =

@@ -24,7 +24,8 @@ pub(super) enum Redaction {
     None,
     /// The node as it was before the write.
     Previous,
-    /// The previous node and the current value, which a refresh leaves unchanged and would reveal.
+    /// Both the previous node and the current value. A TTL refresh keeps the value, so its result
+    /// would reveal a value that the caller did not write.
     Value,
     /// In a transaction, the previous nodes that the caller may not read.
     Unreadable,

@@ -116,7 +116,8 @@ fn list_reasons(rollout: &mut ListedRollout) -> Vec<&mut String> {
     texts
 }
 
-/// Removes each state digest unless the caller may read all keys that it covers, because a digest can confirm a guessed value.
+/// Clears the digests of key values from a listed rollout, because a digest can confirm a guessed
+/// value. A digest is kept if the caller may read all keys that it covers.
 fn redact(store: &Store, caller: &Principal, listed: &mut ListedRollout) {
     let group = &listed.group;
     let hooks = store.records().list_hooks(group);
@@ -138,7 +139,8 @@ fn redact(store: &Store, caller: &Principal, listed: &mut ListedRollout) {
     }
 }
 
-/// Returns whether the caller may read everything that a hook watching `key` reads: its value, and any watched keys below it.
+/// Returns whether the caller may read all data that a hook on `key` sees: the key's value, and any
+/// watched keys below it.
 pub(super) fn may_read_all(
     store: &Store,
     caller: &Principal,
@@ -228,8 +230,9 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // Reject the report only if it is explicitly marked as unauthenticated, which means that it predates the enrolment.
-        // An unmarked report is safe, because every release requires the host's key for a report under an enrolled name.
+        // Reject a report that is marked as unauthenticated, because it was sent before the host
+        // enrolled. Accept a report without a mark (`None`): older members omit the mark, but they
+        // too authenticate every report under an enrolled name.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());

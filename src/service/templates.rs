@@ -132,7 +132,8 @@ impl Service {
     }
 }
 
-/// Returns whether the caller may read a key, a template or the variables of a hook.
+/// Returns whether the caller may read at least one of a hook's watched keys, template keys or
+/// variable keys.
 fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
     let templates = inputs.templates.iter().map(|template| &template.key);
     let mut keys = inputs.keys.iter().chain(&inputs.vars).chain(templates);

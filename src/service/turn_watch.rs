@@ -109,10 +109,11 @@ impl TurnWatcher {
 }
 
 impl Service {
-    /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns it. Returns the known status
-    /// after `limit`.
+    /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns the
+    /// new status. Returns `watch.known` after `limit`.
     ///
-    /// A long watch also ends when repeating the hook's last step could give a different result, so idle hooks need not poll.
+    /// Also returns `watch.known` early if the hook's last rollout request might now get a
+    /// different response. Idle hooks therefore need not poll.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,

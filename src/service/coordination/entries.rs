@@ -1,8 +1,8 @@
 //! Converts a decision of the fleet coordinator into Raft log entries.
 //!
-//! A decision is normally one entry, but is split if it rewrites the records of thousands of hosts. The records of hosts
-//! that the request does not name are then written first. Only the last entry grants a turn or halts a rollout, so a leader
-//! change between the entries grants nothing.
+//! A decision is normally one entry, but is split if it rewrites the records of thousands of hosts.
+//! The records that grant a turn or halt a rollout then go into the last entry. If the leader
+//! changes between the entries, nothing has been granted.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +28,9 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // Drop required announcement keys that the store cannot look up, or the entry's condition could never hold. This affects
-    // keys that are not valid UTF-8, whose listed names differ from the stored keys.
+    // An entry is applied only if its required service keys are still announced. Drop the keys that
+    // the store cannot look up, or the entry would always fail. These are keys with invalid UTF-8,
+    // whose listed names differ from the stored bytes.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 

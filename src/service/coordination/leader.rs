@@ -156,7 +156,8 @@ impl LeaderCoordinator {
         // Use a task, so that a client that disconnects cannot release the lock while its entry is in flight.
         let author = find_author();
         let deciding = tokio::spawn(async move {
-            // Commit pending observations separately first, so that their effects are not attributed to the operator's command.
+            // Run a tick before an operator's command, so that unrelated record changes get their
+            // own log entry and are not attributed to the operator.
             if author.is_some() {
                 self.decide_and_commit(&mut current, None, None).await?;
             }

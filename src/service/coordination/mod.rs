@@ -1,5 +1,8 @@
-//! Runs the fleet coordinator inside the daemon, from cluster version 6 on. Any member can authorize a request. The `leader`
-//! module decides it, and the `entries` module converts the decision into log entries.
+//! Connects the daemon to the coordinator, which decides rollouts, drains and reboots from cluster
+//! version 6 on.
+//!
+//! Any member can authorize a request and forward it to the leader. There, the `leader` module runs
+//! the coordinator, and the `entries` module converts its decision into log entries.
 
 mod entries;
 mod hook_cache;

@@ -98,8 +98,8 @@ impl Service {
         Ok(verify().ok_or(Error::InvalidToken)?)
     }
 
-    /// Returns whether the cluster version supports callers created by [`Principal::of_certificate`], whose certificate
-    /// names no existing user.
+    /// Returns whether the cluster version can represent a caller whose certificate names no
+    /// existing user. See [`Principal::of_certificate`].
     pub(crate) fn admits_certified_names(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V4
     }

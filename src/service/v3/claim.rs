@@ -1,4 +1,7 @@
-//! One call's place in the queue of a lock or an election. The `withdrawal` module explains why its writes are needed.
+//! Queues one lock or election call, and waits until it reaches the head of the queue.
+//!
+//! Calls with the same lease share a key, and each call writes that key. The `withdrawal` module
+//! explains how these writes allow an abandoned call to be removed safely.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -101,7 +104,8 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Claim the shared key without changing its value, because another call may have proclaimed a newer value.
+                // Write the shared key again to show that a live call holds it. Keep its value,
+                // because another call may have set a newer value with `Proclaim`.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }

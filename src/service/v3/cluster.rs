@@ -1,4 +1,4 @@
-//! The addresses at which v3 clients reach the members.
+//! Publishes each member's client URLs in the store, and selects the URLs to show to a v3 client.
 
 use std::sync::Arc;
 use std::time::Duration;

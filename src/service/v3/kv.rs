@@ -1,4 +1,4 @@
-//! Ranges, writes, transactions and compaction.
+//! Implements the v3 KV service: range reads, writes, transactions and compaction.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Leases. Renewals go through the log, so a deposed leader cannot confirm one.
+//! Grants, renews and lists v3 leases. Renewals go through the Raft log, so that a deposed leader
+//! cannot confirm a renewal.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};

@@ -125,8 +125,9 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // Ask for an author after a denial too, because the change history may have begun tracking the key since the check
-        // above.
+        // After a denial, have the call repeated with its author identified. The change history may
+        // have begun tracking the key since the check above, and a tracked write without an author
+        // is denied.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

@@ -16,8 +16,9 @@ use crate::access::{NO_PASSWORD, Principal, Rules, User};
 /// The lifetime of a token, in seconds.
 const LIFETIME: u64 = 3600;
 
-/// The idle timeout of an expired token, in seconds. A member keeps accepting an expired token until it goes unused at that
-/// member for this long. etcd extends tokens on use, so many clients never authenticate again.
+/// The idle timeout of an expired token, in seconds. A member keeps accepting an expired token
+/// until it goes unused at that member for this long. This is needed because etcd extends tokens on
+/// use, so many clients never authenticate again.
 const IDLE_MAX: u64 = 300;
 
 /// The maximum number of tokens whose last use is tracked. Further tokens expire on time, even if they are in use.

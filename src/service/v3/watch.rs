@@ -35,7 +35,9 @@ type Next = Result<(WatchResponse, Header), V3Error>;
 /// A message to the client of a v3 watch stream.
 #[derive(Debug)]
 pub(crate) enum WatchResponse {
-    /// Events for one watch, never splitting a revision. As in etcd, the header has the current revision even during catch-up.
+    /// Events for one watch. The events of one revision are never split across responses. As in
+    /// etcd, the header has the store's current revision, even while the watch is replaying older
+    /// events.
     Events(WatchId, Vec<WatchEvent>),
     /// The given watch, or every watch if `None`, has reached the header's revision.
     Progress(Option<WatchId>),

@@ -89,7 +89,8 @@ impl Writes {
 impl Queue {
     /// Withdraws an abandoned call's writes. Acts as root, because the caller may have lost its write permission since.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // Warn if the write's result is lost, as when a snapshot is installed, because an unknown version cannot be withdrawn.
+        // Wait for the write in flight, and warn if its result is lost, as when a snapshot is
+        // installed. The write cannot be withdrawn without knowing which version it created.
         if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
             let name = String::from_utf8_lossy(&self.range.key);
             warn!(

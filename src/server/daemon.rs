@@ -22,12 +22,13 @@ use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
 use crate::store::Store;
 
-/// The extension of systemd's start timeout per notification. Notifications are sent repeatedly, because replaying a large
-/// log or waiting for other members can take arbitrarily long.
+/// The time by which each notification extends systemd's start timeout. Notifications are repeated,
+/// because replaying a large log or waiting for other members can take arbitrarily long.
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum interval between refreshes of the status line for systemd. A new index alone does not trigger a refresh.
+/// The maximum interval between refreshes of the status line for systemd. A role change is shown
+/// sooner, but a new store index waits for this interval.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The polling interval for changes of leader or membership.

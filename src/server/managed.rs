@@ -1,4 +1,5 @@
-//! Startup with managed TLS: a member's certificates, the cluster's initial access rules, and a worker's join token.
+//! Sets up managed TLS at startup: derives a member's certificates from the cluster secret,
+//! installs the initial access rules, and reads a worker's join token.
 
 use std::collections::BTreeMap;
 use std::path::Path;

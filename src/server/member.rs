@@ -65,7 +65,8 @@ pub(super) struct Member {
     tasks: JoinSet<()>,
     /// The task that returns a description of the damage once this member must be replaced.
     damaged: JoinSet<String>,
-    /// The task that finishes if this member must stop in favour of another cluster.
+    /// The task that watches for a second cluster. It finishes only if this member must stop and
+    /// join that cluster.
     superseded: JoinSet<Failure>,
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
@@ -261,7 +262,8 @@ impl Member {
     /// - [`Failure::Other`]: the disk failed, the driver stopped, or another member has the same name or address.
     pub(super) async fn next_event(&mut self) -> Result<MemberEvent, Failure> {
         let event = self.wait_for_event().await;
-        // Report a vanished directory ahead of any other error, to prevent a restart that might found an empty cluster.
+        // Report a vanished directory in preference to any other error. Other errors allow an
+        // automatic restart, which might create a new, empty cluster.
         self.handle.metrics().check_log().map_err(|vanished| {
             Failure::Directory(format!(
                 "{vanished}. This member has stopped. Put the directory back or restore a backup (etcdctl snapshot \
@@ -480,7 +482,8 @@ fn peers(
     )
 }
 
-/// Returns the callback with which the leader handles followers' requests about the liveness of enrolled hosts.
+/// Returns the callback that answers followers' requests about which enrolled hosts are alive. The
+/// leader handles these requests.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }
@@ -571,8 +574,8 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
     }
 }
 
-/// Waits until the cluster has recorded this member's new name, if it was renamed. Until then, agents on this host could
-/// not see that the host is drained.
+/// Waits until the cluster has recorded this member's new name, if it was renamed. Serving earlier
+/// would hide an ongoing drain from this host's agents, which look it up by name.
 async fn wait_for_name(handle: &Handle, own: &Identity) {
     let is_pending = || {
         (handle.applied().store.member(own.id)).is_some_and(|recorded| recorded.name != own.name)

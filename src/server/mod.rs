@@ -264,7 +264,8 @@ impl Server {
                 standby.end_requests();
                 None
             }
-            // Report a failed start: a member that never saw a leader was removed before this process started.
+            // Treat the removal as a startup error if this member never saw a leader, because it
+            // was then removed before this process started.
             Role::Removed(member) if member.handle().metrics().leader_changes.get() == 0 => {
                 return Err(Failure::Directory(describe_removal(&self.config)));
             }

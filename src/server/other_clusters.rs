@@ -1,4 +1,5 @@
-//! Detection of a second cluster while a member runs.
+//! Detects peers that belong to a different cluster, as can happen after a reinstall or restore.
+//! The member logs a warning, or may stop to join that cluster if its own store is still unused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ pub(super) struct OtherClusters {
 }
 
 impl OtherClusters {
-    /// Starts the checks. The task ends only if this member must stop in favour of another cluster.
+    /// Starts the checks in a task. The task ends only if this member must stop and join another
+    /// cluster.
     pub(super) fn start(
         config: &MemberConfig,
         access: &PeerAccess,
@@ -122,9 +124,11 @@ impl OtherClusters {
         Vec::new()
     }
 
-    /// Dials a configured peer address repeatedly while no member has that address. A reinstalled host there learns from the
-    /// connection that this cluster exists, and does not found its own. This works even after `removeDelay` has removed
-    /// the host's old membership.
+    /// Dials a configured peer address repeatedly while no member has that address.
+    ///
+    /// If the host there was reinstalled, the connection tells it to join this cluster instead of
+    /// creating a new one. This works even after the cluster has removed that host for being silent
+    /// longer than `removeDelay`.
     async fn watch_address(&self, address: &Address) {
         let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
         let mut members = self.known.members();
@@ -159,8 +163,9 @@ impl OtherClusters {
         WARNING_INTERVAL
     }
 
-    /// Watches for connections from another cluster while this member is alone, as after a reinstall during which all other
-    /// members were down. Returns a failure if this member should stop and join that cluster.
+    /// Watches for connections from another cluster while this is a single-member cluster. That
+    /// happens if this host was reinstalled while all other members were down. Returns a failure if
+    /// this member should stop and join the other cluster.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {
@@ -206,7 +211,8 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether the next start would abandon this cluster and join another cluster that dials this host.
+    /// Returns whether this member may give up its cluster: the cluster is unused, and after a
+    /// restart this host could join another cluster that dials it.
     fn may_yield(&self) -> bool {
         let config = &self.config;
         let store = &self.handle.applied().store;

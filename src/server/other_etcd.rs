@@ -11,10 +11,11 @@ use crate::wal::find_replaced;
 /// The environment variable with the path of the file that lists other etcd data directories.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The environment variable that the package sets to etcd's data directory if etcd ran more recently than oxetcd.
+/// The environment variable with the path of etcd's data directory. The package sets it only if
+/// etcd ran more recently than oxetcd.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
-/// Checks that starting with `directory` does not replace another etcd while leaving its data behind.
+/// Refuses to start with `directory` if this host has etcd data that would be left behind.
 ///
 /// # Errors
 ///

@@ -1,5 +1,5 @@
-//! Publishes this host's status report. Workers and standbys send it to a member, and members persist their own statuses
-//! across restarts.
+//! Publishes this host's status report, which `etcdctl host list` shows. Workers and standbys send
+//! the report to a member. A member saves its own statuses to disk, so that they survive a restart.
 
 use std::io;
 use std::sync::Arc;

@@ -68,8 +68,9 @@ impl Standby {
         }
     }
 
-    /// Creates the standby for a member that is being replaced: it redirects to the leader of `members`, and does not ask
-    /// for a slot itself. `stop` must be the sender for the stop signal in `policy`.
+    /// Creates a temporary standby that redirects clients to the leader while this host's damaged
+    /// member is replaced. This standby never tries to join. `stop` must be the sender for the stop
+    /// signal in `policy`.
     pub fn of_damaged(
         name: String,
         members: &MemberList,

@@ -1,4 +1,5 @@
-//! The options and the user with which oxetcd would start in place of this host's etcd.
+//! Determines the options, working directory and user that oxetcd would start with if it replaced
+//! this host's etcd.
 
 use std::collections::BTreeMap;
 use std::ffi::{CString, OsString};
@@ -13,7 +14,8 @@ use crate::config::sources::env::{self, Variables};
 use crate::host::Failure;
 use crate::host::systemd::{NextStart, PACKAGED_UNIT, UnitFiles, parse_unit};
 
-/// The files that the scripts of the packages refuse to overwrite.
+/// Paths that the .deb and .rpm install. Installation fails if a file that no package owns is
+/// already at one of these paths.
 const PACKAGED_FILES: [&str; 4] = [
     "/usr/bin/etcd",
     "/usr/bin/etcdctl",
@@ -21,18 +23,19 @@ const PACKAGED_FILES: [&str; 4] = [
     "/usr/lib/systemd/system/etcd.service",
 ];
 
-/// The start that the dry run checks.
+/// The command line, environment and user that oxetcd would be started with.
 pub(super) struct Launch {
     pub(super) arguments: Vec<OsString>,
     pub(super) variables: Variables,
     pub(super) process: Option<EtcdProcess>,
     directory: PathBuf,
-    /// The `User=` of the unit.
+    /// The `User=` setting of the systemd unit.
     user: Option<String>,
 }
 
 impl Launch {
-    /// Returns a start with these arguments, and otherwise like that of this process.
+    /// Creates a launch from `arguments` and this process's environment, working directory and
+    /// user.
     pub(super) fn from_arguments(arguments: Vec<OsString>) -> Self {
         Self {
             arguments,
@@ -43,12 +46,15 @@ impl Launch {
         }
     }
 
-    /// Finds the start of the etcd with this process id, or of the only one. The files of its unit have precedence over the
-    /// process, since the next start reads them.
+    /// Determines how the etcd with process id `id` is launched. Without an id, uses the only
+    /// running etcd, or `etcd.service` if none is running.
+    ///
+    /// The systemd unit's files take precedence over the running process's options, because the
+    /// next start reads those files.
     ///
     /// # Errors
     ///
-    /// There is no etcd, or more than one.
+    /// No etcd is found, several are running, or process `id` cannot be inspected.
     pub(super) fn find(id: Option<u32>, forecast: &mut Forecast) -> Result<Self, Failure> {
         let process = choose_process(id)?;
         let unit = match &process {
@@ -97,11 +103,12 @@ impl Launch {
         })
     }
 
-    /// Continues in its directory and as its user, so that the same files can be read. Call it before threads are started.
+    /// Switches this process to etcd's working directory and user, so that the dry run has the same
+    /// file access as etcd. Call this before starting threads.
     ///
     /// # Errors
     ///
-    /// The user cannot be used.
+    /// The process cannot switch to that user.
     pub(super) fn enter(&self, forecast: &mut Forecast) -> Result<(), Failure> {
         if let Err(error) = std::env::set_current_dir(&self.directory) {
             forecast.refuse(format!("cannot enter the working directory {}: {error}; create it for the user of the service", self.directory.display()));
@@ -162,7 +169,8 @@ fn choose_process(id: Option<u32>) -> Result<Option<EtcdProcess>, Failure> {
     )))
 }
 
-/// Returns the first start of a unit after the installation, and warns if etcd has not yet run with its present files.
+/// Returns the command and environment that `unit` would run once oxetcd is installed. Warns if the
+/// unit's options have changed since the running etcd started.
 fn read_unit(
     unit: &str,
     process: Option<&EtcdProcess>,
@@ -186,7 +194,7 @@ fn read_unit(
     files.resolve(&running)
 }
 
-/// Checks that a package would put our program into effect.
+/// Checks that the oxetcd package can be installed, and that `unit` would then run oxetcd.
 fn check_installation(unit: &str, start: &NextStart, forecast: &mut Forecast) {
     if let Some(failure) = &start.skipped {
         forecast.refuse(failure);
@@ -206,7 +214,8 @@ fn check_installation(unit: &str, start: &NextStart, forecast: &mut Forecast) {
     }
 }
 
-/// Returns whether a file exists, and the host has a package manager that does not list it.
+/// Returns whether `path` exists but belongs to no package. Returns false on a host without dpkg or
+/// rpm.
 fn is_unowned(path: &str) -> bool {
     let ask = |program: &str, flag: &str, path: &str| {
         let output = Command::new(program).args([flag, path]).output();

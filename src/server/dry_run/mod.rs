@@ -1,6 +1,8 @@
-//! `etcd -dry-run`: makes the checks of a start in place of etcd while that etcd runs, and writes nothing.
+//! `etcd -dry-run`: checks whether oxetcd could replace this host's etcd. It changes nothing, so
+//! etcd can keep running.
 //!
-//! `launch` finds the options, from the unit or from the `process`. `bootstrap` checks the data and the members.
+//! `launch` finds etcd's options, in the systemd unit or in the running process. The checks of the
+//! data and the members are in `crate::bootstrap`.
 
 mod launch;
 mod process;
@@ -52,7 +54,7 @@ pub(super) fn is_requested() -> bool {
     std::env::args_os().any(|word| word == "-dry-run" || word == "--dry-run")
 }
 
-/// Makes the dry run, and prints its result.
+/// Performs the dry run, prints its findings and returns the exit code.
 pub(super) fn run() -> ExitCode {
     match check() {
         Ok(forecast) => {
@@ -76,9 +78,10 @@ fn check() -> Result<Forecast, Failure> {
     let words =
         argv::normalize(&command, std::env::args_os()).map_err(|error| error.to_string())?;
     let options = DryRunOptions::parse_from(words);
-    // All keys are loaded. If the memory runs out, the kernel must kill this process, and not etcd.
+    // Make the OOM killer choose this process instead of etcd, because the dry run loads all keys
+    // into memory.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    // The user of etcd may not be able to read these.
+    // Read the client certificates before switching to etcd's user, who may lack access to them.
     let mut clients = Vec::new();
     for path in options.client_cert {
         let pem = user_file::read_bytes(&path, user_file::SIZE_MAX);
@@ -118,7 +121,8 @@ fn check() -> Result<Forecast, Failure> {
         None => memory_limit::read(),
     };
     runtime.block_on(async {
-        // If options are missing, an absent certificate or directory means nothing.
+        // If a configuration file was unreadable (`!is_whole`), skip the checks of unset options,
+        // because that file may set them.
         let peers =
             check_tls(&config, &mut forecast).filter(|_| is_whole || config.peer_tls.is_some());
         if is_whole || config.client_tls.is_some() {
@@ -134,7 +138,8 @@ fn check() -> Result<Forecast, Failure> {
     Ok(forecast)
 }
 
-/// Returns the configuration without the options that are refused, and whether it has all the others.
+/// Parses the options, skipping invalid ones and reporting them in `forecast`. Returns the
+/// configuration, and whether every configuration file could be read.
 fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConfig>, bool) {
     let mut found = ConfigObstacles::default();
     let read = read_despite_errors(
@@ -158,7 +163,8 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns a configuration with the data of the running etcd, also if the options do not lead there.
+/// Returns a configuration that points at the running etcd's data, so that the data is checked even
+/// if the options name another directory.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,
@@ -195,7 +201,8 @@ fn choose_data(
     Some(config)
 }
 
-/// Opens the TLS of each port by itself, so that one fault hides no other. Returns the connector to the peers.
+/// Checks the client and peer TLS settings separately, so that an error in one cannot hide an error
+/// in the other. Returns the TLS connector for peers.
 fn check_tls(config: &MemberConfig, forecast: &mut Forecast) -> Option<Connector> {
     if let Err(failure) = token_directory(config) {
         forecast.refuse(failure);

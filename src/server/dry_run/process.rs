@@ -1,4 +1,4 @@
-//! A running etcd, as `/proc` shows it.
+//! Finds running etcd processes in `/proc`, and reads their options, user and data directory.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use crate::config::EtcdFiles;
 
-/// The database, below etcd's data directory.
+/// The path of etcd's database file, relative to its data directory.
 const DATABASE: &str = "member/snap/db";
 
-/// A process that has a database of etcd open.
+/// A running etcd, recognized by its open database and WAL files.
 pub(super) struct EtcdProcess {
     pub(super) id: u32,
     /// The program and its arguments.
@@ -20,26 +20,26 @@ pub(super) struct EtcdProcess {
     pub(super) directory: PathBuf,
     pub(super) cgroups: String,
     pub(super) user: u32,
-    /// The primary group first.
+    /// The process's group ids, starting with the primary group.
     pub(super) groups: Vec<u32>,
     pub(super) files: EtcdFiles,
-    /// The device and the inode of its database.
+    /// The device and inode numbers of the open database file.
     database: (u64, u64),
 }
 
 impl EtcdProcess {
-    /// Returns all that this user may inspect.
+    /// Lists the running etcd processes that the current user may inspect.
     pub(super) fn list() -> Vec<Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
         ids.filter_map(|id| Self::read(id).ok()).collect()
     }
 
-    /// Inspects one process.
+    /// Reads the details of process `id` from `/proc`.
     ///
     /// # Errors
     ///
-    /// It does not exist, belongs to another user, or is no etcd.
+    /// The process does not exist, belongs to another user, or is not an etcd.
     pub(super) fn read(id: u32) -> io::Result<Self> {
         let folder = PathBuf::from(format!("/proc/{id}"));
         let open: Vec<(PathBuf, PathBuf)> = fs::read_dir(folder.join("fd"))?
@@ -83,7 +83,8 @@ impl EtcdProcess {
         })
     }
 
-    /// Returns whether it runs on this data directory. In a container, the same path may be another one.
+    /// Returns whether `directory` is this process's data directory. Compares inodes, because a
+    /// process in a container may see a different directory at the same path.
     pub(super) fn has_data_in(&self, directory: &Path) -> bool {
         identify(&directory.join(DATABASE)).is_ok_and(|found| found == self.database)
     }

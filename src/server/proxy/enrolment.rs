@@ -1,5 +1,8 @@
-//! The enrolment of a worker. It checks in for as long as it runs: that enrols it, also again after a restore, tells the
-//! cluster that its name is in use, and brings it the CAs of new secrets.
+//! Enrols a worker in a cluster that uses managed TLS.
+//!
+//! The worker sends a periodic request, the *check-in*, to a member. A check-in enrols the worker
+//! if the cluster does not know it, as on first start or after a restore. It also keeps the
+//! worker's name reserved, and fetches the new CAs after a secret rotation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,29 +38,31 @@ use crate::transport::timeouts::scaled;
 use crate::util::backoff::jitter;
 use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 
-/// The time between two check-ins: a quarter of the silence after which another host may take the name.
+/// The interval between check-ins. After four intervals without a check-in, another host may take
+/// this worker's name.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// The same at a member before 0.4.0, whose polls do not show a change of its CAs.
+/// The check-in interval for a member older than 0.4.0. It is shorter, because polling such a
+/// member does not reveal CA changes.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The same while the worker is refused or has no route.
+/// The check-in interval while the worker is refused or cannot reach a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout for one check-in: longer than a member waits for its cluster.
+/// The timeout for one check-in. It exceeds the member's own request timeout.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// The number of the format of the record in the data directory.
+/// The format version of the enrolment file in the data directory.
 const FORMAT: u64 = 1;
 
-/// The identity of a worker, and its task.
+/// A worker's credentials, and the state of the background task that keeps the worker enrolled.
 pub(super) struct Enrolment {
     /// The connector for all connections to members.
     pub(super) tls: Connector,
     disk: RealDisk,
     record: Record,
-    /// Whether the file has this record. A new name or token is saved only once a member has accepted the worker, so that
-    /// one start with a wrong one destroys nothing.
+    /// Whether `record` has been written to disk. A new name or token is saved only after a member
+    /// accepts the worker, so that a misconfigured start cannot overwrite valid credentials.
     is_saved: bool,
     token: Option<JoinToken>,
     peers: Vec<Address>,
@@ -65,20 +70,23 @@ pub(super) struct Enrolment {
     refusal: watch::Sender<Option<String>>,
 }
 
-/// The content of the file in the data directory.
+/// The worker's credentials, as stored in the enrolment file in the data directory.
 struct Record {
     name: String,
     key: HostKey,
-    /// The CAs that it trusts.
+    /// The public keys of the CAs that the worker trusts.
     cas: Vec<P256Key>,
-    /// The proofs that it was given them, for members that were restored from an older backup.
+    /// Proofs that the cluster gave `cas` to this worker. They let members accept the worker after
+    /// a restore from an older backup.
     endorsements: BTreeSet<String>,
-    /// The last token. Each pins its CA only once: the members may have dropped that CA since.
+    /// The id of the last join token used. Only a token with a different id resets `cas`, because
+    /// the members may have retired the old token's CA.
     token: Option<ShortId>,
 }
 
 impl Enrolment {
-    /// Loads the identity, or makes one. Returns none for a worker that has no token and never had one.
+    /// Loads the worker's credentials, or generates new ones. Returns `None` if the worker has
+    /// neither a join token nor stored credentials.
     pub(super) fn open(config: &MemberConfig, disk: RealDisk) -> Result<Option<Self>, Failure> {
         let token = read_token(config, |warning| warn!("{warning}"))?;
         let stored = load_enrolment(&disk)?.map(|bytes| {
@@ -102,7 +110,7 @@ impl Enrolment {
         let failed = |error: tls::Error| Failure::Other(error.to_string());
         let saved = stored.as_ref().map(Record::encode);
         let mut record = match stored {
-            // As for a member, a new host name changes nothing.
+            // Keep the enrolled name if only the hostname changed, as a member does.
             Some(stored) if stored.name == config.name || config.can_keep_name() => stored,
             Some(stored) if token.is_none() => {
                 return Err(Failure::Options(format!(
@@ -110,7 +118,8 @@ impl Enrolment {
                     stored.name, config.name
                 )));
             }
-            // Another name is another host, such as a copy of an image.
+            // Generate a key for a new host. A changed name counts as a new host too, because the
+            // data directory may come from a cloned disk image.
             stored => Record {
                 name: config.name.clone(),
                 key: HostKey::generate().map_err(failed)?,
@@ -123,7 +132,8 @@ impl Enrolment {
         if let Some(JoinToken { claims, .. }) = &token
             && record.token.replace(claims.id) != Some(claims.id)
         {
-            // The others may be of a stolen secret, whose holder must not get this token.
+            // Trust only the new token's CA. An older CA may derive from a stolen secret, and the
+            // thief must not receive this token.
             record.cas = vec![claims.ca];
         }
         let encoded = record.encode();
@@ -147,7 +157,8 @@ impl Enrolment {
         }))
     }
 
-    /// Warns if one of `secrets` is that of the cluster.
+    /// Warns if `secrets` includes the cluster's secret, which grants far more rights than a worker
+    /// needs.
     pub(super) fn warn_of_secret(&self, secrets: &[Secret]) {
         let mut cas = secrets.iter().flat_map(Ca::derive);
         if cas.any(|ca| self.record.cas.contains(&ca.key)) {
@@ -163,12 +174,13 @@ impl Enrolment {
         &self.record.name
     }
 
-    /// Returns the reason why the last check-in failed, now and later.
+    /// Subscribes to the reason why the last check-in failed. The value is `None` after a success.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()
     }
 
-    /// Checks in for ever.
+    /// Checks in with a member periodically, to stay enrolled and to receive new CAs. Never
+    /// returns.
     pub(super) async fn run(mut self, upstream: Arc<Upstream>) {
         let mut warnings = RepeatFilter::default();
         let mut routes = upstream.route.subscribe();
@@ -185,7 +197,8 @@ impl Enrolment {
                 let unused = unused.map(|why| format!("the new join token is not used: {why}"));
                 let mut problems: Vec<_> = unused.collect();
                 match self.trust(&verdict.cas, verdict.endorsements) {
-                    // The members learn of a change by the next check-in.
+                    // Check in again soon if the CAs changed, to tell the members which CAs this
+                    // worker now trusts.
                     Ok(has_changed) => is_done = !has_changed,
                     Err(error) => problems.push(format!("the enrolment is not saved: {error}")),
                 }
@@ -213,9 +226,12 @@ impl Enrolment {
         }
     }
 
-    /// Returns the verdict of any member, or else the reasons why none responded.
+    /// Sends a check-in to the known members, then the configured peers, then the hosts found by
+    /// discovery. Returns the first verdict, or a refusal that lists the errors if no host gave a
+    /// verdict.
     async fn check_in(&self, upstream: &Upstream, members: Vec<Address>) -> Verdict {
-        // The peer ports of stalled members would not respond either.
+        // If all members are unresponsive, skip the peer addresses on their hosts, which would time
+        // out too.
         let is_stalled = |member| upstream.dialer.is_stalled(member);
         let is_stall = !members.is_empty() && members.iter().all(is_stalled);
         let peers = self.peers.iter().filter(|peer| {
@@ -248,7 +264,8 @@ impl Enrolment {
         verdict
     }
 
-    /// Asks one address after the other, except those that have failed, until a member decides.
+    /// Tries `addresses` in order until a member accepts or refuses this worker. Adds each failure
+    /// to `reasons`, and skips addresses that are already listed there.
     async fn ask_any(
         &self,
         upstream: &Upstream,
@@ -273,8 +290,10 @@ impl Enrolment {
         None
     }
 
-    /// Checks in at one member. The token is offered only while the worker is not accepted, and only to a holder of the
-    /// token's own secret: another CA of this worker may be that of a stolen secret.
+    /// Sends a check-in to `address`, with the join token if the worker is not currently accepted.
+    ///
+    /// The token is sent only to a server certified by the token's own CA, because another trusted
+    /// CA may derive from a stolen secret.
     async fn ask(&self, upstream: &Upstream, address: &Address) -> io::Result<Verdict> {
         if upstream.dialer.is_stalled(address) {
             return Err(io::ErrorKind::TimedOut.into());
@@ -289,7 +308,8 @@ impl Enrolment {
                 .map_err(io::Error::other)?;
             match connect(address, &pinned).await {
                 Ok(connection) => return self.send(connection, Some(token)).await,
-                // The member may have dropped that secret.
+                // Try the other CAs without the token, because the member may have retired the
+                // token's CA.
                 Err(ConnectError::Tls(..)) if cas.len() > 1 => {}
                 Err(error) => return Err(error.into()),
             }
@@ -302,7 +322,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Checks in on a connection of its own, which a member serves even if it does not know this host.
+    /// Sends a check-in over a dedicated connection, which a member serves even if this host is not
+    /// enrolled.
     async fn send(
         &self,
         mut connection: Connection,
@@ -331,7 +352,8 @@ impl Enrolment {
         request.map_err(io::Error::other)
     }
 
-    /// Saves the record with these CAs, and then trusts no others. Returns whether they have changed.
+    /// Replaces the trusted CAs with `keys`, after saving them to disk. Returns whether the set of
+    /// CAs changed.
     fn trust(&mut self, keys: &[String], endorsements: BTreeSet<String>) -> io::Result<bool> {
         let cas: Option<Vec<_>> = keys.iter().map(|key| P256Key::parse(key)).collect();
         let cas = cas.ok_or(io::ErrorKind::InvalidData)?;
@@ -359,7 +381,8 @@ impl Enrolment {
     }
 }
 
-/// Parses the response to a check-in. The error is that of a host that cannot decide.
+/// Parses the response to a check-in. Fails if the host neither accepted nor refused the worker,
+/// for example because that host is not a member.
 fn read_verdict(status: StatusCode, body: &[u8]) -> io::Result<Verdict> {
     let verdict: Verdict = serde_json::from_slice(body).unwrap_or_default();
     if status.is_success() || status.is_client_error() {
@@ -380,7 +403,7 @@ async fn connect(address: &Address, tls: &Connector) -> Result<Connection, Conne
     Connection::open(address, tls, &ProxyRule::Direct, options).await
 }
 
-/// Describes why no member responded, with each reason once.
+/// Builds the error message for a failed check-in, grouping the addresses by error.
 fn describe_failures(failures: &[(Address, io::Error)]) -> String {
     let (mut groups, mut advice) = (BTreeMap::<_, BTreeSet<_>>::new(), "");
     for (address, error) in failures {

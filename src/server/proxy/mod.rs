@@ -1,4 +1,5 @@
-//! A proxy (`-proxy`): it serves the client API by forwarding, and has no identity, log or peer port.
+//! Runs the daemon as a proxy (`-proxy`), also called a worker. A proxy forwards client requests to
+//! the members, and has no member id, Raft log or peer port.
 
 mod enrolment;
 mod placement;

@@ -1,5 +1,7 @@
-//! Spreads workers evenly over the members, by rendezvous hashing: each worker ranks them in its own order, and returns to
-//! the first, its home, after a failover.
+//! Spreads workers evenly over the members by rendezvous hashing.
+//!
+//! Each worker ranks the members in its own order. The top-ranked member is the worker's *home*, to
+//! which the worker returns after a failover.
 
 use std::time::{Duration, Instant};
 
@@ -9,13 +11,14 @@ use crate::fleet::report::digest;
 use crate::http::proxy::Route;
 use crate::util::backoff::{Backoff, jitter};
 
-/// The time away from home before each attempt to return.
+/// The delay before each attempt to switch back to the worker's preferred (home) member.
 const RETURN_DELAY: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(60));
 
-/// The time before the next attempt if the home is healthy, and the worker or the cluster was too busy for the move.
+/// The shorter retry delay used when the home member is healthy, but switching to it timed out
+/// under load.
 const BUSY_DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// The preferences of one host.
+/// A worker's ranking of the members, and its schedule for switching back to the top-ranked member.
 pub(super) struct Placement {
     name: String,
     delay: Backoff,
@@ -33,7 +36,8 @@ impl Placement {
         }
     }
 
-    /// Returns the route through `member`, with the others in the order in which they take over.
+    /// Builds a route that sends requests to `member`, and lists the other members in failover
+    /// order.
     pub(super) fn make_route(&self, member: &Polled) -> Route {
         let mut members = member.listed.clone();
         members.retain(|other| *other != member.address);
@@ -48,8 +52,8 @@ impl Placement {
         }
     }
 
-    /// Returns the home of a worker that uses another member. An address that the operator has put into `peers` is left
-    /// only for another of them.
+    /// Returns this worker's preferred (home) member, or `None` if the worker already uses it. If
+    /// the member in use is listed in `peers`, only members in `peers` are considered.
     pub(super) fn find_home(&self, in_use: &Polled, peers: &[Address]) -> Option<Address> {
         let is_peer = |address: &Address| peers.iter().any(|peer| peer.is_same_endpoint(address));
         let is_configured = is_peer(&in_use.address);
@@ -65,7 +69,7 @@ impl Placement {
         Some(home.clone())
     }
 
-    /// Returns the home if it is time for an attempt to return there.
+    /// Returns the worker's preferred (home) member if an attempt to switch back to it is due.
     pub(super) fn find_due_home(&mut self, in_use: &Polled, peers: &[Address]) -> Option<Address> {
         let Some(home) = self.find_home(in_use, peers) else {
             self.delay.reset();
@@ -86,7 +90,7 @@ impl Placement {
         Some(home)
     }
 
-    /// Schedules an early attempt for the case that the move to a healthy home does not succeed.
+    /// Schedules an early retry, in case the upcoming switch to the preferred member fails.
     pub(super) fn retry_soon(&mut self) {
         self.next_attempt = Some(Instant::now() + jitter(self.busy_delay.next_delay()));
     }

@@ -1,4 +1,5 @@
-//! One poll of a member: it shows that the member responds and has a quorum, and carries the heartbeat of a worker.
+//! Polls a member to check that it responds and has a quorum. The same request carries the worker's
+//! heartbeat.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -14,48 +15,52 @@ use crate::membership::api::{decode_member_list, member_list_path};
 use crate::net::liveness::{Freshness, MEMBERS_HEADER, QUORUM_HEADER};
 use crate::server::reporting::WorkerReports;
 
-/// The response of one address.
+/// The result of polling an address.
 pub(super) enum Found {
-    /// A client port.
+    /// The address is a member's client port.
     Member(Polled),
-    /// A peer port, with the client addresses that it names.
+    /// The address is a peer port, which returned the members' client addresses to poll instead.
     Referral(Vec<Address>),
 }
 
-/// The state of a member.
+/// A member's state, as reported in its response to a poll.
 #[derive(Clone)]
 pub(super) struct Polled {
     pub(super) address: Address,
     pub(super) cluster: String,
     /// The client addresses of all members.
     pub(super) listed: Vec<Address>,
-    /// None for a member before 0.4.0, which does not confirm its quorum either.
+    /// A digest of the members' URLs and CAs. `None` if the member is older than 0.4.0, in which
+    /// case `quorum` is absent too.
     pub(super) members_digest: Option<u64>,
     pub(super) has_leader: bool,
     pub(super) quorum: Option<Quorum>,
 }
 
 impl Polled {
-    /// Returns whether there is no reason to look for another member.
+    /// Returns whether the member has a leader and a confirmed quorum. A member too old to confirm
+    /// a quorum needs only a leader.
     pub(super) fn is_healthy(&self) -> bool {
         let can_confirm = self.members_digest.is_some();
         self.has_leader && (self.quorum.is_some() || !can_confirm)
     }
 }
 
-/// The context of the polls of one check.
+/// The state shared by all polls in one health check of the proxy's route.
 #[derive(Clone, Copy)]
 pub(super) struct Poller<'a> {
     pub(super) upstream: &'a Upstream,
-    /// The route before the check.
+    /// The cluster id and member addresses that were in use when the check began.
     pub(super) route: &'a Route,
-    /// The result of the last check, whose member list is reused while its digest stays the same.
+    /// The previous poll result. Its member list is reused as long as `members_digest` is
+    /// unchanged.
     pub(super) last: Option<&'a Polled>,
     pub(super) reports: Option<&'a WorkerReports>,
 }
 
 impl Poller<'_> {
-    /// Polls an address. Only a member of the route's cluster gets a heartbeat.
+    /// Polls `address` for its health and member list. Includes the worker's heartbeat only if the
+    /// address belongs to the expected cluster.
     pub(super) async fn poll(self, address: &Address, freshness: Freshness) -> io::Result<Found> {
         let mut connection = self.upstream.dialer.connect(address).await?;
         let is_own_cluster = connection.cluster() == self.route.cluster;
@@ -116,7 +121,8 @@ impl Poller<'_> {
         }
     }
 
-    /// Reads the store's index, which an error response carries too.
+    /// Fetches the v2 store index from `address`. The response status is ignored, because error
+    /// responses carry the index header too.
     pub(super) async fn read_index(self, address: &Address) -> Option<u64> {
         let mut connection = self.upstream.dialer.connect(address).await.ok()?;
         let response = connection.get("/v2/keys/_etcd/config").await.ok()?;
@@ -124,7 +130,8 @@ impl Poller<'_> {
     }
 }
 
-/// Fetches the client addresses of the members; none at a peer port.
+/// Fetches the members' client addresses. Returns `None` on an error status, which is how a peer
+/// port responds.
 async fn fetch_members(connection: &mut Connection) -> io::Result<Option<Vec<Address>>> {
     let response = connection.get("/v2/members").await?;
     if !response.status().is_success() {

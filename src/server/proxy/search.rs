@@ -1,4 +1,4 @@
-//! The search for a healthy member among several addresses.
+//! Polls several addresses concurrently to find a healthy member for the proxy to forward to.
 
 use std::io;
 use std::time::Duration;
@@ -12,13 +12,15 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The wait for a further response once a member has responded. A frozen one must not delay the next check.
+/// Maximum wait for each further response after an unhealthy member has responded. The limit keeps
+/// a frozen member from delaying the next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
-/// The lowest index of a cluster that was recovered or restored.
+/// The minimum store index after a recovery or restore, both of which make the index jump. It
+/// distinguishes such a cluster from a newly founded one.
 const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
 
-/// A search without a usable member.
+/// The reason why a search found no usable member.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoRoute {
     #[error("no member is listed or registered")]
@@ -30,14 +32,16 @@ pub(super) enum NoRoute {
     },
 }
 
-/// One search for a healthy member of the route's cluster, and what else was found.
+/// The state of one search for a healthy member, including fallback candidates and errors.
 pub(super) struct Search<'a> {
     poller: Poller<'a>,
     asked: Vec<Address>,
-    /// A member that lacks a leader or a quorum; the one in use, if it has responded.
+    /// A fallback member that responded but lacks a leader or quorum. The member currently in use
+    /// is preferred.
     unhealthy: Option<Polled>,
     foreign: Vec<Polled>,
-    /// Whether a handshake has failed, or a plain request got a response that is not HTTP.
+    /// Whether an error suggests a TLS mismatch: a failed handshake, or a non-HTTP response to a
+    /// plain request.
     has_met_tls: bool,
     pub(super) reasons: Vec<(Address, String)>,
 }
@@ -59,7 +63,8 @@ impl<'a> Search<'a> {
         self.unhealthy.is_some()
     }
 
-    /// Asks the addresses that were not asked yet, and those that they refer to, concurrently.
+    /// Polls `addresses` concurrently, and returns the first healthy member. Follows referrals from
+    /// peer ports, and polls each address at most once per search.
     pub(super) async fn ask(&mut self, mut addresses: Vec<Address>) -> Option<Polled> {
         let poller = self.poller;
         let mut pending = FuturesUnordered::new();
@@ -102,8 +107,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Falls back to an unhealthy member, then to another cluster if all that respond agree on it. A pinned proxy
-    /// follows only a recovery, not a reinstalled host that founded an empty cluster.
+    /// Chooses a fallback when no healthy member was found. Prefers an unhealthy member of the
+    /// expected cluster. Otherwise switches to another cluster, if all responding members belong to
+    /// it.
+    ///
+    /// `is_pinned` means that this process has already reached its cluster. It then switches only
+    /// to a recovered or restored cluster, never to an empty one founded by a reinstalled host.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {
             return Ok(member);

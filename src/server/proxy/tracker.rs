@@ -1,4 +1,6 @@
-//! Keeps the route of a proxy current: finds the members, checks the one in use, and records the list for a restart.
+//! Maintains a proxy's *route*: the member that requests are forwarded to, followed by the failover
+//! candidates. The tracker discovers the members, polls the member in use, and saves the member
+//! list for the next start.
 
 use std::io;
 use std::sync::Arc;
@@ -23,57 +25,67 @@ use crate::server::reporting::WorkerReports;
 use crate::util::backoff::jitter;
 use crate::wal::{DataDir, Note};
 
-/// The longest time between two polls of a healthy member, which is also the longest wait for its response.
+/// Upper bound on both the polling interval and the poll timeout for a healthy member.
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
 
-/// The time between two checks without a healthy member, or after a disturbance.
+/// The interval between checks while no member is healthy, or after a lost connection or failover.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time between two searches at the peers while a known member responds. Each takes new connections.
+/// Minimum interval between polls of the configured peers while known members are reachable but
+/// unhealthy. Each such poll opens new connections.
 const PEERS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The time that the member in use gets once another is healthy. After a stall or an election, all recover together.
+/// The grace period for the member in use to recover before the proxy switches to a healthy member.
+/// It avoids needless failovers, because all members recover together after a stall or election.
 const LAST_CHANCE: Duration = Duration::from_millis(250);
 
-/// The longest delay of requests by a planned change of the member.
+/// Maximum time for which requests are paused while the proxy switches back to its preferred
+/// member.
 const MOVE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The shortest timeout for a connection or a check; five election timeouts if that is longer.
+/// Minimum timeout for connecting to or checking a member. The actual timeout is the longer of this
+/// and five election timeouts.
 const TIME_LIMIT_MIN: Duration = Duration::from_secs(2);
 
-/// The version of the record in the data directory.
+/// The format version of the member list saved in the data directory.
 const RECORD_VERSION: u64 = 1;
 
-/// The background task of a proxy, or of a standby that forwards.
+/// The background task that chooses the member to which a proxy or standby forwards requests.
 pub(in crate::server) struct Tracker {
     pub(in crate::server) upstream: Arc<Upstream>,
-    /// None for a standby, which has its own record.
+    /// The directory in which the member list is saved. `None` on a standby, which saves the list
+    /// itself.
     directory: Option<DataDir>,
     peers: Vec<Address>,
-    /// The leader that a standby knows; it takes the place of the peers.
+    /// On a standby, the current leader, which is polled instead of `peers`. `None` on a proxy.
     leader: Option<watch::Receiver<Option<Member>>>,
     tokens: Option<TokenDirectory>,
     has_tls: bool,
-    /// A checksum of the options that name the cluster. A record made with other options is ignored.
+    /// A checksum of `-peers` and `-discovery`. A member list saved with a different checksum is
+    /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this process has reached the cluster of its route.
+    /// Whether this process has reached its cluster. From then on, it accepts a different cluster
+    /// id only after a recovery or restore.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
     /// The last response of the member in use.
     last: Option<Polled>,
-    /// The last time at which a member was healthy, or the peers were asked for others.
+    /// When a check last found a healthy member, or was allowed to poll `peers`.
     members_verified: Instant,
-    /// The reason why the worker is not enrolled, which explains any failure to find a route.
+    /// The reason why enrolment failed. If set, it is reported as the cause when no member is
+    /// usable.
     pub(super) refusal: Option<watch::Receiver<Option<String>>>,
-    /// None for a standby, which reports at the peer port.
+    /// The sender of the worker's status reports. `None` on a standby, which reports to the
+    /// leader's peer port instead.
     pub(super) reports: Option<Arc<WorkerReports>>,
 }
 
 impl Tracker {
-    /// Creates the tracker with the recorded route, if there is one.
+    /// Creates the tracker for a proxy, starting from the member list saved by the previous run, if
+    /// any.
     pub(super) fn new(
         config: &MemberConfig,
         directory: DataDir,
@@ -154,7 +166,8 @@ impl Tracker {
                 continue;
             }
             if !was_pinned {
-                // The first poll has no heartbeat if the cluster was unknown.
+                // Poll again at once to send a heartbeat. The first poll omits it if the cluster id
+                // was still unknown.
                 continue;
             }
 
@@ -174,12 +187,14 @@ impl Tracker {
         }
     }
 
-    /// Returns the time between two polls. A frozen member is left after at most twice that time.
+    /// Returns the polling interval. The proxy gives up on a frozen member after at most two
+    /// intervals.
     fn interval(&self) -> Duration {
         INTERVAL_MAX.min((RETRY_INTERVAL + self.upstream.time_limit) / 2)
     }
 
-    /// Updates the route. Returns whether it leads to a healthy member.
+    /// Polls the members and chooses which one receives requests. Returns whether that member is
+    /// healthy.
     async fn check(&mut self) -> bool {
         let old = self.upstream.route.borrow().clone();
         let asks_peers = !self.is_pinned || self.members_verified.elapsed() >= PEERS_INTERVAL;
@@ -192,7 +207,8 @@ impl Tracker {
 
         match found {
             Ok(member) => {
-                // A request that has failed over meanwhile knows better.
+                // Discard this result as stale if a request failed over to a different member
+                // during the search.
                 let in_use = self.upstream.route.borrow().members.first().cloned();
                 if in_use.as_ref() != old.members.first()
                     && in_use.as_ref() != Some(&member.address)
@@ -214,13 +230,14 @@ impl Tracker {
         is_healthy
     }
 
-    /// Sends further requests to this member.
+    /// Makes `member` the destination of future requests, and saves its member list.
     fn adopt(&mut self, member: Polled, departure: Departure) {
         let route = self.placement.make_route(&member);
         self.record(&route);
         self.publish(route, departure);
 
-        // Without a new confirmation, the last one runs out.
+        // Update the quorum confirmation only from a healthy member. Otherwise leave the previous
+        // confirmation to expire.
         if member.is_healthy() {
             self.upstream.quorum.send_replace(member.quorum);
         }
@@ -245,7 +262,8 @@ impl Tracker {
         self.upstream.set_route(new, departure);
     }
 
-    /// Moves a worker back to its home member, if that is due and fails no request.
+    /// Switches a worker back to its preferred (home) member, without failing any request. Returns
+    /// `None` if the switch is not due or not possible now.
     async fn return_home(&mut self) -> Option<()> {
         if self.leader.is_some() {
             return None;
@@ -254,7 +272,8 @@ impl Tracker {
             .placement
             .find_due_home(self.last.as_ref()?, &self.peers)?;
 
-        // Connect first, so that a home that is still down delays no request.
+        // Poll the home member before pausing requests, so that they are not delayed if it is still
+        // down.
         let route = self.upstream.route.borrow().clone();
         self.poller(&route)
             .poll_healthy(&home, Freshness::Recent, RETRY_INTERVAL)
@@ -262,7 +281,8 @@ impl Tracker {
             .quorum?;
         self.placement.retry_soon();
 
-        // Callers read their own writes, so the home must catch up while no request runs.
+        // Pause requests until the home member has applied all acknowledged writes, so that clients
+        // still read their own writes after the switch.
         let pausing = Arc::clone(&self.upstream.requests).write_owned();
         let _paused = timeout(MOVE_TIME_MAX / 2, pausing).await.ok()?;
         let member = self
@@ -283,7 +303,8 @@ impl Tracker {
         }
     }
 
-    /// Describes a failed search, with advice for a proxy that has no TLS settings and meets TLS.
+    /// Describes a failed search. Suggests a join token if the members appear to use TLS and this
+    /// proxy has no TLS settings.
     fn explain(&self, fault: &NoRoute) -> String {
         let mut text = self.upstream.name_expiry(fault.to_string());
         if matches!(
@@ -321,13 +342,15 @@ impl Tracker {
             return Ok(found);
         }
 
-        // A member without a quorum may respond to other requests, which must not extend this wait.
+        // Give the member in use one last poll, with a hard timeout. `poll_healthy` alone keeps
+        // waiting while the member answers other requests, which it may do without a quorum.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
     }
 
-    /// Finds any member, and prefers the home of this host if that is healthy.
+    /// Chooses a member at startup: this worker's preferred (home) member if it is healthy, and
+    /// otherwise any member.
     async fn find_first_member(&self, poller: Poller<'_>) -> Result<Polled, NoRoute> {
         let found = self.search(poller, true).await?;
         let home = match self.placement.find_home(&found, &self.peers) {
@@ -342,11 +365,13 @@ impl Tracker {
         Ok(polling.await.unwrap_or(found))
     }
 
-    /// Asks the known members, then the peers and the token.
+    /// Searches for a healthy member among the known members, then the configured peers, then the
+    /// hosts registered with the discovery service.
     async fn search(&self, poller: Poller<'_>, asks_peers: bool) -> Result<Polled, NoRoute> {
         let mut search = Search::new(poller);
 
-        // The members may have switched to TLS since they were recorded.
+        // Try each address with TLS too, because the members may have enabled it since the list was
+        // saved.
         let mut known = poller.route.members.clone();
         if self.has_tls {
             let members = poller.route.members.iter();
@@ -356,7 +381,8 @@ impl Tracker {
             return Ok(member);
         }
 
-        // The peer ports of stalled members would not respond either.
+        // Count unresponsive members as still present, to avoid polling their peer ports, which
+        // would time out too.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =
             search.has_reached_member() || poller.route.members.iter().any(is_stalled);
@@ -369,7 +395,8 @@ impl Tracker {
             return Ok(member);
         }
 
-        // While members respond, a slow discovery service must not delay the next check.
+        // Use discovery only if no member responded, because a slow discovery service would delay
+        // the next check.
         if let Some(tokens) = &self.tokens
             && !search.has_reached_member()
         {
@@ -416,7 +443,8 @@ pub(super) async fn list_registered(tokens: &TokenDirectory) -> io::Result<Vec<A
     Ok(others.into_iter().map(|one| one.address).collect())
 }
 
-/// Returns the state for requests, with a route that is not checked yet.
+/// Creates the forwarding state shared by all requests. `route` is marked as unavailable until a
+/// member responds.
 fn open_upstream(config: &MemberConfig, mut route: Route, tls: Connector) -> Arc<Upstream> {
     route.fault = Some("no member has responded yet".to_owned());
     let time_limit = TIME_LIMIT_MIN.max(config.election_timeout * 5);

@@ -41,7 +41,8 @@ pub struct RaftStatus {
     pub clock: Clock,
     /// Whether this member's store was found to differ from another member's at the same index.
     pub diverged: bool,
-    /// Whether a majority agrees on a different store at the same index. This member is then damaged, and gets replaced.
+    /// Whether this member's store hash differs from the majority's. The member then counts as
+    /// damaged, and gets replaced.
     pub outvoted: bool,
     /// The health of this member's disk.
     pub disk: DiskStatus,

@@ -1,5 +1,6 @@
-//! The author of the commands that a task proposes. A handler sets it once, and the [`Handle`](super::Handle) attaches it to
-//! each command, so that no administrative command can omit it.
+//! Tracks who made the current request, for the audit log. A request handler sets the author once,
+//! in a task-local variable. The [`Handle`](super::Handle) then attaches the author to every
+//! command that the task proposes, so that no caller can forget to.
 
 use super::wall_clock;
 use crate::access::Author;

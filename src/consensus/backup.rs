@@ -1,4 +1,4 @@
-//! A snapshot for a client: the store at one index, as a snapshot file.
+//! Creates point-in-time backups of the store, which clients download as snapshot files.
 
 use bytes::Bytes;
 

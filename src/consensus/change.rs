@@ -1,4 +1,5 @@
-//! Changes of the membership, and the log entries that make them.
+//! Validates changes to the cluster's membership or settings, and plans the log entry for each
+//! change.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +22,13 @@ pub(crate) enum ClusterChange {
     /// Admit a member as a learner, which becomes a voter once it has caught up. For a known member, record
     /// its name and addresses. A dead member with the same name is removed by the same entry.
     Join(JoinRequest),
-    /// Admit a host like [`Self::Join`], if its address matches the join permit that has the given member id.
+    /// Admit a host like [`Self::Join`], using a join permit: a reservation of the given member id
+    /// for the host's peer URL.
     JoinByPermit(JoinRequest, MemberId),
     /// Check whether the member may join, without changing anything.
     MayJoin(JoinRequest),
-    /// Promote a learner that has caught up, unless an operator asked for it to stay a learner. In both cases, its join
-    /// permit is used up.
+    /// Promote a learner that has caught up, unless an operator asked for it to stay a learner.
+    /// Either way, delete the permit that allowed it to join.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
@@ -36,7 +38,8 @@ pub(crate) enum ClusterChange {
     Configure(Settings),
     /// Carry out a membership change that an operator requested through the v3 API.
     Requested(MemberChange),
-    /// Mark the cluster as formed from etcd 3's options, if it has one member. The cluster version must be 4 or above.
+    /// Mark a single-member cluster as configured with etcd 3's options, so that only operators
+    /// change its membership. Requires cluster version 4.
     MarkAsEtcd3,
     /// Carry out an operator's change, and record its author.
     Authored(Author, Box<Self>),
@@ -218,7 +221,8 @@ fn plan_join(member: &Member, admission: Admission, configuration: &Configuratio
     }
 }
 
-/// Plans the addition of a member. Repeating it changes nothing.
+/// Plans a `member add`, which stores a permit for the new host to join. A repeated request changes
+/// nothing.
 fn plan_addition(
     permit: &Permit,
     learners_max: u64,
@@ -295,7 +299,8 @@ fn plan_update(id: MemberId, urls: &[String], store: &Store) -> Result<Plan, Ref
     })
 }
 
-/// Plans the promotion of a member that was added as a learner. The caller has checked that it has caught up.
+/// Plans the promotion of a member that was added as a learner. The caller must check that the
+/// learner has caught up.
 fn plan_promotion(id: MemberId, store: &Store, liveness: &Liveness) -> Result<Plan, Refusal> {
     check_promotion(find_listed(id, &store.listed_members())?, liveness)?;
     Ok(if liveness.is_confirmed(id) {

@@ -85,10 +85,12 @@ impl Handle {
         result.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Submits an encoded v3 command, even if the future is never polled, and returns its result as [`Handle::write_v2`] does.
+    /// Submits an encoded v3 command at once, even if the returned future is never polled. The
+    /// errors are those of [`Handle::write_v2`].
     ///
-    /// If `overdue` is given, a command that times out but may still be applied reports the timeout on that channel. It stays
-    /// pending until this member has applied it, so that the caller can undo it.
+    /// If `overdue` is given and a timed-out command may still be applied, the timeout is reported
+    /// on that channel instead. The future keeps waiting for the result, so that the caller can
+    /// undo the command.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,

@@ -19,11 +19,12 @@ use crate::wal::{SnapshotMeta, StorageError};
 
 pub use crate::compat::driver::{Input, Inputs, Request};
 
-/// The sending side of the driver's queue.
+/// The sending side of the driver's queue. The queue is unbounded, but each source is bounded:
 ///
-/// The queue is unbounded, but each source is bounded. Writes and messages hold a permit, and a connection waits for the
-/// response to its barrier or watch. Leadership transfers are retried at an interval until they time out, and reports only
-/// follow work that the driver started.
+/// - Writes and peer messages hold a semaphore permit.
+/// - A connection waits for the response to its read barrier or watch request.
+/// - Leadership transfers are retried at an interval until they time out.
+/// - Reports only follow work that the driver started.
 pub(crate) type InputSender = mpsc::UnboundedSender<DriverInput>;
 
 pub(crate) enum DriverInput {
@@ -52,7 +53,8 @@ pub(crate) enum DriverInput {
     SnapshotDamaged(u64),
     /// The given peer announced its URL when it connected.
     AddressChanged(MemberId, String),
-    /// A health check. It needs no permit, because each caller waits for the response before sending another check.
+    /// A health check. These cannot flood the queue, because each caller waits for the response
+    /// before sending another.
     Health(oneshot::Sender<DriverHealth>),
     /// The given authenticated peer reports that it has durably recorded this member's removal.
     Removed(MemberId),
@@ -104,8 +106,8 @@ pub(crate) struct Write {
     /// The permit that bounds the pending writes. It is held until the write has its response.
     #[expect(dead_code, reason = "it is only held")]
     pub(super) permit: OwnedSemaphorePermit,
-    /// The channel for reporting a timeout. If set, a write that may still be applied stays pending, and gets its result
-    /// later.
+    /// An optional channel for reporting a timeout without abandoning the write. If the write may
+    /// still be applied, it stays pending and `responder` gets the result later.
     pub(super) overdue: Option<mpsc::Sender<Refused>>,
 }
 
@@ -125,7 +127,7 @@ impl Write {
 pub(crate) enum WatchTask {
     /// Remove a watch that was dropped.
     Remove(WatcherId),
-    /// Send an event to the next batch of the long polls that wait for it.
+    /// Send an event to the next batch of waiting long-poll watches.
     Deliver(Delivery),
 }
 

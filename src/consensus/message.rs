@@ -1,4 +1,4 @@
-//! Messages between members, typed; `transport` encodes and decodes them.
+//! The types of the messages that members exchange. Their wire encoding is in `transport`.
 
 use bytes::Bytes;
 
@@ -98,9 +98,9 @@ pub struct RaftMessage {
     pub commit_term: u64,
     /// In a response: whether the request is rejected. In a heartbeat: whether the leader rejects reads and writes.
     pub reject: bool,
-    /// In a rejection: the index up to which the sender's log may agree.
+    /// In a rejected append: the highest index at which the follower's log may match the leader's.
     pub reject_hint: u64,
-    /// The index from which the sender needs a snapshot.
+    /// The minimum index of the snapshot that the sender requests, or 0 if it requests none.
     pub request_snapshot: u64,
     /// Opaque bytes that match a response to its request.
     pub context: Bytes,

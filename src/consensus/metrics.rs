@@ -116,7 +116,8 @@ impl Metrics {
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns since when the leader has lacked a quorum because initial voters have not joined, if it lacks one.
+    /// Returns when the leader lost its quorum because initial voters have not joined, or `None` if
+    /// that is not the case now.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)

@@ -12,7 +12,8 @@ pub(crate) struct V2Written {
     pub(crate) result: Result<Outcome, store::Error>,
     /// The store index and Raft position right after the write. A retried request gets the store index of the original.
     pub(crate) position: Position,
-    /// Whether the error reports a repeated request whose first response is no longer kept.
+    /// Whether `result` is an error because the request is a retry and its original response is no
+    /// longer cached.
     pub(crate) is_duplicate: bool,
 }
 
@@ -59,7 +60,7 @@ impl V2Responder {
     }
 }
 
-/// The result of an applied write and its channel, until the driver sends it.
+/// The result of an applied write, buffered together with the channel on which it will be sent.
 pub(super) enum Response {
     V2(V2Responder, Result<V2Written, Refused>),
     V3(

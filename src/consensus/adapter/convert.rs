@@ -1,7 +1,8 @@
 //! Conversions between this crate's types and those of the raft crate.
 //!
-//! Bytes from peers never reach the raft crate's decoder. The `data` of a configuration change, which it would decode, is
-//! left empty, and the change travels in our own encoding.
+//! Bytes from peers must never reach the raft crate's decoder. A membership entry therefore has an
+//! empty `data` field, which the raft crate would decode, and carries the change in `context`, in
+//! our own encoding.
 
 use raft::eraftpb;
 use raft::prelude::{ConfState, MessageType};
@@ -90,7 +91,7 @@ pub(crate) fn from_raft_metadata(metadata: &eraftpb::SnapshotMetadata) -> Snapsh
     }
 }
 
-/// Converts to the raft crate's form of a snapshot, without its bytes.
+/// Converts snapshot metadata to the raft crate's snapshot type, leaving the payload empty.
 pub(crate) fn to_raft_snapshot(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     let mut snapshot = eraftpb::Snapshot::default();
     let metadata = snapshot.mut_metadata();

@@ -40,7 +40,8 @@ pub(crate) enum InvalidMessage {
     /// A snapshot carries an invalid Raft configuration, for example one without voters.
     #[error("the configuration of its snapshot is not valid")]
     Configuration,
-    /// A forwarded command cannot be decoded, is of a kind that no client sends, or has the id of another member.
+    /// A forwarded command is malformed, is not a client command, or has an id that does not belong
+    /// to the sender.
     #[error("a forwarded command is not that of a client of the sender")]
     Command,
 }
@@ -93,7 +94,8 @@ pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(
     }
 }
 
-/// Returns whether an append has a different term at the index of the last locally committed entry.
+/// Returns whether an append conflicts with this member's last committed entry, by giving a
+/// different term for that entry's index.
 fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
     let (term, index) = log_state.committed;
     let sent = match index.checked_sub(message.index) {

@@ -12,7 +12,8 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use super::convert;
 use crate::wal::{HardState, SnapshotMeta};
 
-/// Size of the in-memory log, in bytes, above which entries kept only for lagging followers are dropped, oldest first.
+/// Size limit of the in-memory log, in bytes. Above it, the entries kept for lagging followers are
+/// dropped, oldest first.
 const TRAILING_BYTES_MAX: u64 = 16 << 20;
 
 /// Capacity, in entries, up to which the log's buffer is never shrunk.
@@ -219,7 +220,8 @@ impl Storage for RaftLog {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // Request a new snapshot if this one is too old, or if the receiver would reject it for not listing it as a member.
+        // Request a new snapshot if the current one is too old, or does not list `to` as a member.
+        // The receiver would reject a snapshot that omits it.
         let is_old = self.snapshot.index < request_index.max(self.before.0);
         if is_old || !self.snapshot.configuration.contains(to) {
             self.newer_wanted.set(true);

@@ -15,11 +15,11 @@ const CHANGE_WAIT: Duration = Duration::from_secs(2);
 /// Minimum interval between leadership transfers caused by a full disk. Each attempt blocks all writes, including deletes.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time for which this member's store must differ from another member's before the CORRUPT alarm is raised. The delay lets
-/// all members compare their hashes, which identifies the damaged store.
+/// The delay between a store hash mismatch and the CORRUPT alarm. It gives all members time to
+/// compare hashes, which shows whose store is damaged.
 const DIFFERENCE_WAIT: Duration = Duration::from_secs(10);
 
-/// The proposed alarm changes of this member.
+/// The state used to decide when this member raises or clears its alarms.
 #[derive(Default)]
 pub(super) struct OwnAlarms {
     /// The alarm changes that were last proposed, kept to avoid duplicate proposals.

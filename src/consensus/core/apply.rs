@@ -47,7 +47,8 @@ pub(crate) struct ApplyOutcome {
     pub(crate) bytes: u64,
     /// Whether the members or the configuration changed.
     pub(crate) members_changed: bool,
-    /// The last index in the batch at which members compare stores, and the store's hash at that index.
+    /// The log index and store hash of the batch's last hash checkpoint, if any. Members compare
+    /// these hashes to detect divergence.
     pub(crate) hash: Option<(u64, u64)>,
 }
 
@@ -198,7 +199,7 @@ impl Applier {
         self.subscriptions.remove(id);
     }
 
-    /// Sends an event to the next batch of the long polls that wait for it.
+    /// Sends an event to the next batch of waiting long-poll watches.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         self.subscriptions.continue_delivery(delivery);
     }
@@ -375,8 +376,8 @@ impl Applier {
             return;
         }
 
-        // Send responses first, because an event may have thousands of watchers. A client that starts a watch on receiving
-        // its response cannot overtake the events, because this thread starts all watches.
+        // Send responses first, because an event may have thousands of watchers. The order is safe:
+        // watches are registered on this thread, so none can start between the two steps.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });
@@ -409,8 +410,9 @@ fn lock(applied: &RwLock<AppliedState>) -> RwLockWriteGuard<'_, AppliedState> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Panics if a committed entry cannot be decoded. A member of this cluster encoded it, so this member's
-/// version is too old or its memory is faulty; if it went on, its store would differ from the others.
+/// Unwraps a decoded log entry, and panics if decoding failed. A failure means that this member's
+/// release is too old or its memory is faulty. Skipping the entry would make the store diverge from
+/// the other members' stores.
 fn expect_valid<T, E: std::fmt::Display>(result: Result<T, E>, index: u64) -> T {
     result.unwrap_or_else(|error| panic!("cannot decode the committed entry {index}: {error}"))
 }

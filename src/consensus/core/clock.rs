@@ -1,14 +1,14 @@
-//! This member's estimate of the cluster clock.
+//! This member's estimate of the cluster clock, the leader-driven time against which TTLs expire.
 //!
-//! Monotonic time is passed in as a [`Duration`] since a fixed moment of this process; only differences
-//! matter.
+//! Monotonic time is passed in as a [`Duration`] since a fixed moment of this process; only
+//! differences matter.
 
 use std::time::Duration;
 
 use crate::store::ClusterTime;
 
-/// Limit on the correction of a clock that is ahead of the leader's: it is set back by at most the elapsed time divided by
-/// this number. That rate is well above the drift between two hardware clocks.
+/// Limits how fast a clock is set back to match the leader's: 1,000 allows 1 ms per elapsed second.
+/// That is well above the drift between two hardware clocks.
 const BACK_PART: u32 = 1_000;
 
 /// A reading of the cluster's clock that advances with this member's monotonic time.
@@ -43,11 +43,14 @@ impl Clock {
         }
     }
 
-    /// Adjusts this clock to `reading`, a timestamp from a heartbeat or entry of the leader of `term`.
+    /// Adjusts this clock to `reading`, a timestamp sent by the leader of `term`.
     ///
-    /// A new leader's reading is adopted even if it is behind, which can happen after a restart. That leader bases its
-    /// deadlines on the reading, so a later leader with a clock ahead of it would expire them early. Within one term, a
-    /// reading that is behind usually comes from a delayed message, so the clock is set back only enough to correct drift.
+    /// In a new term, the reading is adopted even if it is behind, as can happen after a restart.
+    /// The new leader computes deadlines from its own clock. If this member stayed ahead and later
+    /// became leader, it would expire keys early.
+    ///
+    /// Within a term, a reading that is behind usually comes from a delayed message, so the clock
+    /// is set back only enough to correct drift.
     pub fn follow(&mut self, term: u64, reading: ClusterTime, now: Duration) {
         if term < self.term {
             return;

@@ -10,7 +10,7 @@ use raft::eraftpb::MessageType;
 
 use super::Core;
 
-/// Maximum time for which a commit notification waits for an append that could carry it.
+/// Maximum time to wait for an append on which to piggyback a new commit index.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// The commit index sent to each follower.

@@ -1,4 +1,4 @@
-//! Detection of a stalled or full disk, and the write of the commit index once the log is idle.
+//! Detects a stalled or full disk, and persists the commit index when the log goes idle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -71,8 +71,8 @@ impl Core {
         }
 
         if is_stalled && self.leads() {
-            // Choose a voter with entries that are not synced here, which shows that its disk is faster. On an idle log,
-            // accept any voter.
+            // Transfer to a voter that has synced more of the log than this leader, which shows
+            // that the voter's disk is faster. If the log is idle, accept any voter.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };

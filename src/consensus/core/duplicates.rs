@@ -19,14 +19,16 @@ impl Core {
         let known = self.last_forwarded.get(&from).copied();
         let mut last = sequences().max().max(known);
 
-        // Search the log only if a duplicate is possible: the sequence numbers repeat, or this is the follower's first batch
-        // in this term, which an earlier leader may have appended.
+        // Search the log only if a duplicate is possible. Either a sequence number is not above the
+        // highest one seen, or this is the follower's first batch in this term and an earlier
+        // leader may have appended it.
         if known.is_none() || sequences().min() <= known {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Below cluster version 4, append a command again even if it was applied. A follower on an older release may
-                // have received it only inside a snapshot, and needs a log entry to respond to its client.
+                // Drop applied commands only from cluster version 4 on. A follower on an older
+                // release responds to its client only when it sees the log entry, and a snapshot
+                // may have made it skip the first copy.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {
@@ -38,7 +40,8 @@ impl Core {
         self.last_forwarded.extend(last.map(|last| (from, last)));
     }
 
-    /// Removes and fails the `retries` that an installed snapshot already contains, because their results are unknown here.
+    /// Fails and removes the `retries` that are already applied. Such writes reached this member
+    /// inside a snapshot, so their results are unknown here.
     pub(super) fn refuse_skipped(&mut self, retries: &mut Vec<Forwarded>) {
         self.applier.with_store(|store| {
             for skipped in retries.extract_if(.., |retry| store.has_applied(retry.id)) {

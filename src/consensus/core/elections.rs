@@ -99,7 +99,8 @@ impl Core {
             return true;
         }
 
-        // Drop the rival's request only for half an election timeout, so that a stalled campaign cannot block it.
+        // In a tie, ignore the rival for only half an election timeout, so that the rival can still
+        // win if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 

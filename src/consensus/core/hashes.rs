@@ -1,5 +1,5 @@
-//! The hashes of the members' stores: at the same index they must be equal. If they are not, the majority decides whose
-//! store is damaged.
+//! Detects diverged stores by comparing the members' store hashes at the same log index. A member
+//! whose hash differs from the majority's counts as damaged.
 
 use std::collections::VecDeque;
 

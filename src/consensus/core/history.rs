@@ -9,8 +9,9 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// Old versions may use the quota divided by this number (at most half of `LAG_BYTES`) without triggering a compaction for
-/// space. Otherwise a nearly full store would be compacted after every write.
+/// Divisor of the quota that gives the minimum history size worth compacting for space. The minimum
+/// is capped at half of `LAG_BYTES`. Without it, a nearly full store would be compacted after every
+/// write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
 /// Bytes of old versions that are exempt from the quota alarm, because writes continue while a compaction is pending. The
@@ -49,7 +50,8 @@ impl Core {
         })
     }
 
-    /// Proposes v3 maintenance without waiting for the next heartbeat, if a sweep is unfinished or a compaction is urgent.
+    /// Proposes v3 maintenance ahead of the next tick, if compacted versions remain to be freed or
+    /// the store is nearing its quota.
     pub(super) fn hasten_maintenance(&mut self, now: Duration) {
         if !self.leads() || self.maintenance_proposed.is_some() {
             return;
@@ -69,8 +71,9 @@ impl Core {
         }
     }
 
-    /// Returns how many maintenance steps to propose. The steps can free twice as many versions as were written since the
-    /// previous proposal, so that freeing compacted versions keeps up with any write rate and latency.
+    /// Returns how many `Maintain` entries to propose. Each frees a bounded number of compacted
+    /// versions. To keep up with any write rate, the count covers twice as many versions as were
+    /// written since the previous proposal.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();

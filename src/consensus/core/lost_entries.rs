@@ -1,8 +1,10 @@
-//! Log entries that this member acknowledged and then lost: its disk was damaged, or replaced by an older copy.
+//! Detects and recovers log entries that this member acknowledged and then lost, because its disk
+//! was damaged or replaced by an older copy.
 //!
-//! A member cannot tell by itself that its log was truncated. But the leader knows what each member acknowledged, and every
-//! vote request carries a commit index. A member whose log ends before that index neither campaigns nor votes for another
-//! incomplete log, which would lose acknowledged writes. It gets the entries from the leader again.
+//! A member cannot tell by itself that its log was truncated. It finds out from the commit index in
+//! heartbeats and vote messages. If its log ends before that index, it neither campaigns nor votes
+//! for a candidate with an incomplete log, because such a leader would lose acknowledged writes.
+//! The current leader resends the missing entries.
 
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Interval at which missing entries are logged again.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-/// The evidence of which committed entries this member's log must contain.
+/// What peers have reported as committed, used to detect entries missing from the local log.
 #[derive(Default)]
 pub(super) struct KnownEntries {
     /// The term and index of the last entry known to be committed. If the entry was lost here, the term is a lower bound.
@@ -48,8 +50,10 @@ impl Core {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
 
-    /// Logs that no leader can be elected because no reachable member has all committed entries. Only an operator may
-    /// abandon such acknowledged writes. Restarting this member does so, because it then forgets that entries are missing.
+    /// Logs an error periodically while there is no leader and this member lacks committed entries.
+    ///
+    /// The member keeps waiting, because only an operator may give up acknowledged writes. The
+    /// operator does so by restarting the member, which then forgets that entries are missing.
     pub(super) fn report_missing_entries(&mut self, now: Duration) {
         let (term, index) = self.known_entries.committed;
         if self.leader().is_some() || self.last_entry() >= (term, index) {
@@ -111,8 +115,8 @@ impl Core {
         self.known_entries.committed = self.known_entries.committed.max(committed);
     }
 
-    /// Asks the leader to resend entries if the log ends before the heartbeat's commit index. That index never exceeds what
-    /// this member has acknowledged.
+    /// Asks the leader to resend entries if the log ends before the heartbeat's commit index. This
+    /// proves a loss, because the leader caps that index at what this member has acknowledged.
     fn report_lost_entries(&mut self, from: MemberId, heartbeat: &mut RaftMessage) {
         let (last_term, last) = self.last_entry();
         let acknowledged = heartbeat.commit;

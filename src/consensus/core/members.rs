@@ -22,7 +22,8 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// Election timeouts without a leader after which a member believes a report that its data directory is a duplicate.
+/// Number of election timeouts that a member must be leaderless before it accepts a peer's report
+/// that its data directory is a copy of a running member's.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The activity of the other members, from their messages.
@@ -35,9 +36,11 @@ pub(super) struct PeerActivity {
     last_tick: Duration,
     /// The time of the last check for a member to remove.
     last_removal_check: Duration,
-    /// The peer URL that each member announced when it last connected. It overrides the stored URL for two reasons: a moved
-    /// member may be needed to elect the leader that stores its URL, and a URL changed by an operator takes effect only when
-    /// that member restarts.
+    /// The peer URL that each member announced when it last connected. It overrides the URL in the
+    /// store, for two reasons:
+    ///
+    /// - Storing a new URL needs a leader, and electing one may need the moved member's vote.
+    /// - After an operator changes a URL, the member keeps its old address until it restarts.
     announced_urls: BTreeMap<MemberId, String>,
     /// When this leader first saw each learner. It serves as the last contact until the learner sends a message.
     learners_since: BTreeMap<MemberId, Duration>,
@@ -176,8 +179,9 @@ impl Core {
         let due: Vec<MemberId> = learners.filter(is_due).collect();
 
         let voters = self.applier.configuration().voters.len();
-        // In a forming cluster, wait until a majority of the initial voters can vote. With fewer, one failure could leave the
-        // cluster without a leader, and unable to admit the rest.
+        // While the cluster is forming, delay promotions until they would give a majority of the
+        // initial members a vote. With fewer voters, one failure could leave the cluster leaderless
+        // and unable to admit the rest.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -372,9 +376,9 @@ impl Core {
         members
     }
 
-    /// Records that member `by` reports this member's removal as durable. Returns whether the removal is confirmed. That
-    /// requires a removal entry in the local log, or reports from enough voters. A member that has applied nothing accepts
-    /// any report, because it has no data to lose.
+    /// Handles a report from peer `by` that this member was removed. Returns whether the removal is
+    /// confirmed, either by an entry in the local log or by reports from enough voters. A member
+    /// that has applied nothing accepts any report, because it has no data to lose.
     pub fn removed(&mut self, by: MemberId) -> bool {
         if self.removed {
             return true;
@@ -406,8 +410,8 @@ impl Core {
     /// Returns whether to believe a report from `by` that this process duplicates a member running elsewhere. `by` must be a
     /// voter, and this member must have been without a leader for some time.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Check the published status too, because it may lag behind Raft. While it still names a leader, `led_since` is the
-        // time when that leader took over, not the time when it was lost.
+        // Require `raft_status` to show no leader too, because it may lag behind Raft. Only then is
+        // `led_since` the time at which the leader was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

@@ -1,9 +1,9 @@
-//! The quorum of a cluster whose initial voters have not all joined.
+//! Prevents split brain while some of a cluster's initial voters have not joined.
 //!
-//! Raft counts only the voters that have joined. Their majority may be a minority of all initial voters, and the rest could
-//! be serving as a second cluster, or still run etcd. So the leader confirms a read or proposes a write only after a majority
-//! of all initial voters, the *full quorum*, has responded to a later heartbeat. Raft's own quorum suffices to admit a
-//! missing host.
+//! Raft counts only the voters that have joined. Their majority may be a minority of all initial
+//! voters, and the rest could be serving as a second cluster, or still run etcd. So each read or
+//! write waits until a majority of all initial voters, the *full quorum*, has answered a heartbeat
+//! sent after the request arrived. Admitting a missing host needs only Raft's own quorum.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -22,7 +22,8 @@ use crate::store::Store;
 pub(super) struct FullQuorum {
     /// Whether too few voters have been heard from recently.
     pub(super) is_lost: bool,
-    /// Whether a lost quorum prevented lease renewals in this term. A new term resets each lease to its full TTL.
+    /// Whether to force a new term, which resets each lease to its full TTL. Set when a lost quorum
+    /// has kept clients from renewing their leases.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, by its context.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
@@ -32,7 +33,8 @@ pub(super) struct FullQuorum {
 }
 
 impl Core {
-    /// Returns the quorum size when initial voters that have not joined count too, or `None` if it equals Raft's quorum.
+    /// Returns the size of a majority of all voters, including initial voters that have not joined.
+    /// Returns `None` if Raft's own quorum is just as large.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
@@ -60,7 +62,8 @@ impl Core {
         !self.full_quorum.needs_new_term && self.full_quorum_size().is_none_or(has_responded)
     }
 
-    /// Checks whether this leader hears from a quorum that also counts the initial voters that have not joined.
+    /// Updates whether this leader is in contact with a majority of all voters, including initial
+    /// voters that have not joined.
     pub(super) fn watch_full_quorum(&mut self, now: Duration) {
         let size = self.full_quorum_size();
         let size = size.filter(|_| !self.applier.with_store(Store::is_forming));
@@ -117,8 +120,9 @@ impl Core {
         self.queue_commands(released, now);
     }
 
-    /// Counts a heartbeat response towards the full quorum. Until that is reached, strips the response's read-index context,
-    /// so that the raft crate does not confirm the read.
+    /// Counts a heartbeat response towards a pending read. Until `full_quorum_size` voters have
+    /// responded, strips the response's read-index context, so that the raft crate cannot confirm
+    /// the read with its smaller quorum.
     pub(super) fn count_response(&mut self, from: MemberId, response: &mut RaftMessage) {
         let Some(size) = self.full_quorum_size() else {
             return;

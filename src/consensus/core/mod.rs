@@ -88,7 +88,7 @@ pub struct Core {
     commit_notifier: commit_notifier::CommitNotifier,
     /// Messages to send with the next [`Work`], besides those of the next `Ready`.
     outgoing: Vec<Message>,
-    /// A snapshot from the leader, until the raft crate accepts it.
+    /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
     received: Option<(SnapshotMeta, Store)>,
     /// The `Ready` number and log index of the snapshot being installed. It counts as applied once that `Ready` is on disk.
     installing: Option<(u64, u64)>,
@@ -483,7 +483,8 @@ impl Core {
         }
     }
 
-    /// Compares the hash of this member's store at `index` with those of the others, and sends it to them.
+    /// Compares this member's store hash at `index` with the other members' hashes, and broadcasts
+    /// it.
     fn compare_store(&mut self, index: u64, hash: u64) {
         let members = self.count_members();
         let agreement = self.hashes.add_own(index, hash, members);
@@ -509,8 +510,9 @@ impl Core {
         configuration.voters.len() + configuration.learners.len()
     }
 
-    /// Publishes the result of a hash comparison. A member is replaced only if it differs from a majority; without a
-    /// majority, all count as diverged.
+    /// Publishes the result of a store hash comparison. This member is marked for replacement only
+    /// if a majority agrees on another hash. If no hash has a majority, it is only marked as
+    /// diverged.
     fn record_agreement(&mut self, agreement: Agreement) {
         self.raft_status.diverged = agreement != Agreement::Same || self.has_conflict;
         if agreement == Agreement::Damaged && !self.raft_status.outvoted {

@@ -12,8 +12,9 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// Minimum size of a batch, in entries, after which a saturated leader lingers. It then briefly waits for an equally large
-/// next batch, because the same clients are likely to write again.
+/// Minimum number of entries in a batch for a saturated leader to delay the next batch. The leader
+/// then waits briefly for as many entries again, because the same clients are likely to send more
+/// writes.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.

@@ -1,4 +1,5 @@
-//! Proposals: the pending writes of this member and of followers, expiry, and readings of the clock.
+//! Proposes client writes at the leader, and forwards them there from a follower. Also proposes the
+//! leader's own entries for TTL expiry, the cluster clock and v3 maintenance.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// Maximum error in the stored offset between the cluster clock and wall time, above which the leader corrects the offset.
-/// It is larger than the usual clock skew between hosts.
+/// The tolerated error in the stored offset between the cluster clock and wall time. The leader
+/// corrects larger errors. The tolerance exceeds the usual clock skew between hosts.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -60,7 +61,8 @@ impl Core {
         }
     }
 
-    /// Queues commands for proposal, or holds them until enough voters have responded.
+    /// Queues commands for proposal. If initial voters that have not joined make the quorum larger
+    /// than Raft's, holds the commands until that quorum responds.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
             self.hold_writes(commands);

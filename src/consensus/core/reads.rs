@@ -1,4 +1,5 @@
-//! Queries for the commit index, on which linearizable reads wait.
+//! Sends and answers Raft read-index queries. A query returns the commit index that a member must
+//! apply before it serves a linearizable read.
 
 use std::time::Duration;
 

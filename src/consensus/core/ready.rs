@@ -50,9 +50,9 @@ impl Core {
         Some(work)
     }
 
-    /// Sends the responses and events of the entries just applied. Call it after dispatching the work's messages and writes,
-    /// because the client threads that it wakes compete for the CPU. If the call is omitted, the next [`Core::work`] makes
-    /// it.
+    /// Sends the responses and events of the entries just applied. Call this after dispatching Raft
+    /// messages and WAL writes, because it wakes client threads that compete for the CPU.
+    /// [`Core::work`] also delivers anything still buffered.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
@@ -250,7 +250,7 @@ impl Core {
         typed.collect()
     }
 
-    /// Adds the queued messages that do not come from the raft crate to `work`, and timestamps the heartbeats.
+    /// Moves the messages queued in `outgoing` to `work`, and timestamps the heartbeats.
     fn add_outgoing(&mut self, work: &mut Work, now: Duration) {
         work.messages.append(&mut self.outgoing);
 

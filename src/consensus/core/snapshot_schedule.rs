@@ -18,8 +18,9 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 /// replay time at a restart against the cost of encoding the whole store.
 const LOG_SHARE: u64 = 4;
 
-/// A snapshot is due when the obsolete data on disk reaches the store's size divided by this number, and at least
-/// [`LOG_BYTES_MAX`]. A restart would have to load that overwritten or deleted data into memory.
+/// Divisor of the store size that gives the limit on overwritten or deleted data on disk. The limit
+/// is at least [`LOG_BYTES_MAX`]. Reaching it triggers a snapshot, because a restart would have to
+/// load that data into memory.
 const OBSOLETE_SHARE: u64 = 5;
 
 /// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
@@ -43,9 +44,12 @@ pub struct SnapshotJob {
     pub store: Store,
 }
 
-/// The state that decides when to take a snapshot. One is due after a configured number of entries or [`LOG_BYTES_MAX`],
-/// provided that the log [has outgrown](LOG_SHARE) the last snapshot, which keeps the cost proportional to the writes. One is
-/// also due when the last snapshot and the log are much larger than the store.
+/// The state that decides when to take a snapshot. A periodic snapshot is due in two cases:
+///
+/// - The log has reached the configured entry count or [`LOG_BYTES_MAX`], and [has
+///   outgrown](LOG_SHARE) the last snapshot. The second condition keeps the cost proportional to
+///   the writes.
+/// - The last snapshot and the log together are much larger than the store.
 pub(crate) struct SnapshotSchedule {
     every: Option<u64>,
     /// The index of the last snapshot that was started.

@@ -1,4 +1,4 @@
-//! Leadership transfer.
+//! Chooses the best successor among the voters, and transfers leadership to it.
 
 use raft::{Progress, ProgressState};
 

@@ -1,4 +1,5 @@
-//! The initial state of a core, and its output.
+//! The recovered state that the consensus core starts from, and the I/O work that the core returns
+//! to the driver.
 
 use crate::cluster::{Member, MemberId};
 use crate::consensus::core::snapshot_schedule::SnapshotJob;
@@ -31,8 +32,9 @@ pub struct Work {
     pub applied: usize,
     /// The members with their current peer URLs, if something about them changed.
     pub members: Option<Vec<Member>>,
-    /// The ids of all removed members, after a membership change has become durable here. A peer that connects with such an
-    /// id is told of its removal. It must not be told earlier, because this member might crash and forget the removal.
+    /// The ids of all removed members, so that the transport can tell them of their removal. Set
+    /// only once the membership change is on disk, because a crash could otherwise make this member
+    /// forget a removal that it has announced.
     pub removed_ids: Option<Vec<MemberId>>,
 }
 

@@ -1,4 +1,5 @@
-//! The one task that runs a member's core: it receives inputs and carries out the work that results.
+//! The driver: the task that feeds requests, messages and ticks to the consensus core, and performs
+//! the I/O that the core asks for.
 
 pub mod outbox;
 pub mod start;

@@ -149,7 +149,7 @@ impl Start {
     }
 }
 
-/// Returns the function with which the core and its watches queue tasks in `inputs`.
+/// Returns a callback that queues deferred watch work, such as removing a watch, for the driver.
 pub(in crate::consensus) fn watch_tasks(inputs: InputSender) -> WatchTasks {
     Arc::new(move |task| {
         // Ignore the error, because a stopped driver has no watches left.

@@ -1,4 +1,4 @@
-//! The driver's timer.
+//! A timerfd-based timer that wakes the driver at its next deadline.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,8 +11,8 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Minimum interval between postponements of the timer. Each costs a system call, while skipping one risks only a spurious
-/// wakeup.
+/// Minimum interval before the timer is re-armed for a later deadline. Re-arming costs a system
+/// call, while keeping the earlier deadline risks only a spurious wakeup.
 const POSTPONE_EVERY: Duration = Duration::from_millis(10);
 
 /// A timer for the driver's deadline, which changes with almost every input.

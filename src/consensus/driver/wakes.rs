@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Watchers of each kind to wake per event-loop iteration, for each millisecond that the last iteration took. The scaling
-/// keeps requests from starving watchers.
+/// Base number of streams, and of long polls, to wake per event-loop iteration. It is multiplied by
+/// the previous iteration's duration in milliseconds, so that requests cannot starve watchers.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers of each kind to wake per event-loop iteration.
@@ -155,7 +155,8 @@ impl Wake for Collected {
             here.get()
                 .is_some_and(|here| Arc::ptr_eq(here, &self.wakes))
         };
-        // Wake directly on the task's thread. Use `try_with`, because an exiting thread may have destroyed its thread-locals.
+        // Wake the task directly if this is its own thread. Use `try_with`, because an exiting
+        // thread may have destroyed its thread-locals.
         if LOCAL.try_with(is_here).unwrap_or(false) {
             return self.pass_on();
         }

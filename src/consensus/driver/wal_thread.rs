@@ -26,8 +26,9 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Idle time after the last entries before a witness record marks them as synced. With the default heartbeat interval, the
-/// commit index is written sooner and serves as the witness, which saves a sync.
+/// Idle time before a witness record is written, which proves that the preceding entries were
+/// synced. With the default heartbeat interval, a commit index record is written sooner and gives
+/// the same proof, which saves a sync.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.

@@ -17,8 +17,8 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// Maximum time for which a member that was allowed to stop for replacement blocks other members from stopping. A
-/// replacement takes only seconds, so after this time it is assumed to be abandoned.
+/// Maximum time to wait for one member's replacement before another member may stop. A replacement
+/// takes only seconds, so after this time it is assumed to be abandoned.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 /// The response channel of a change.
@@ -106,9 +106,12 @@ impl Changes {
         });
     }
 
-    /// Plans the next change. Changes that are refused or need no entry get their response at once. But a member that has
-    /// just failed must not count as reachable: if the quorum depends on members that have been silent since the request,
-    /// the change waits until they respond or time out.
+    /// Plans the next queued change. Changes that are refused or need no log entry get their
+    /// response here.
+    ///
+    /// If the quorum depends on members that have been silent since the request, the change waits
+    /// until they respond or time out. Otherwise a member that has just failed would count as
+    /// reachable.
     pub(crate) fn next(
         &mut self,
         store: &Store,

@@ -85,8 +85,8 @@ impl PendingReads {
         });
     }
 
-    /// Attaches a follower's query to the leader's next query. The leader passes its own id to confirm writes that it holds
-    /// back.
+    /// Attaches a follower's read-index query to the leader's next query. The leader also calls
+    /// this with its own id, when writes must wait for a quorum check (see `Core::hold_writes`).
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }

@@ -1,7 +1,8 @@
-//! Estimation of the network round trip, to distinguish network delay from load.
+//! Estimates the network round trip, to distinguish network delay from load.
 //!
-//! Batching saves work while disks or CPUs are busy, and only adds latency while a response is in transit. Read-index
-//! queries reach a quorum without touching a disk, so the fastest recent one measures the network alone.
+//! Delaying a batch saves work if disks or CPUs are the bottleneck, but only adds latency if the
+//! network is. Read-index queries reach a quorum without touching a disk, so the fastest recent
+//! query measures the network alone.
 
 use std::time::Duration;
 
@@ -39,7 +40,8 @@ impl RoundTrip {
             .is_some_and(|least| latency > least * SATURATED_ROUND_TRIPS)
     }
 
-    /// Returns how long an unacknowledged batch holds back the next one, given the `latency` of the last response.
+    /// Returns how long to delay a batch while the previous batch is unacknowledged. `latency` is
+    /// the most recent response time.
     pub(crate) fn hold(&self, latency: Duration) -> Duration {
         if self.is_saturated(latency) {
             return HOLD_MAX;

@@ -89,7 +89,7 @@ impl Subscriptions {
         self.publish_count();
     }
 
-    /// Sends an event to the next batch of the long polls that wait for it.
+    /// Sends an event to the next batch of waiting long-poll watches.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         batch_wakeups(Waiter::LongPoll, || self.send_slice(delivery));
     }

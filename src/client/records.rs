@@ -12,7 +12,7 @@ use crate::fleet::report::inputs::{RENDERING_HOOKS_PATH, RenderingHook};
 use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
 use crate::fleet::rollout::{
     self, Cause, ChangeProgress, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName,
-    OwnRecords, ProgressQuery, RebootQueueing, Response, RolloutQuery, RolloutStep, TurnNews,
+    OwnRecords, ProgressQuery, QueueStatus, RebootQueueing, Response, RolloutQuery, RolloutStep,
     TurnWatch, Verdict,
 };
 
@@ -252,13 +252,13 @@ impl Client {
         queue: RebootQueueing,
     ) -> Result<Response, RecordError> {
         let own = self.fetch_own_records().await?;
-        if !own.has_rule && reason.is_none() {
+        if !own.has_shared_queue && reason.is_none() {
             return Ok(Response::new(own.revision, Verdict::Accepted));
         }
         let mut order = DrainOrder {
             cause: Cause::Reboot,
             reason: reason.map(str::to_owned),
-            queue: own.has_rule.then_some(queue),
+            queue: own.has_shared_queue.then_some(queue),
             seen: Some(own.revision),
         };
         for _ in 0..ATTEMPTS_MAX {
@@ -277,8 +277,8 @@ impl Client {
     pub(crate) async fn watch_turn(
         &self,
         group: Option<&Group>,
-        known: &TurnNews,
-    ) -> Result<TurnNews, RecordError> {
+        known: &QueueStatus,
+    ) -> Result<QueueStatus, RecordError> {
         self.poll_turn(group, known, "").await
     }
 
@@ -286,19 +286,19 @@ impl Client {
     pub(crate) async fn watch_idle_turn(
         &self,
         group: &Group,
-        known: &TurnNews,
-    ) -> Result<TurnNews, RecordError> {
+        known: &QueueStatus,
+    ) -> Result<QueueStatus, RecordError> {
         self.poll_turn(Some(group), known, "&long=true").await
     }
 
     async fn poll_turn(
         &self,
         group: Option<&Group>,
-        known: &TurnNews,
+        known: &QueueStatus,
         options: &str,
-    ) -> Result<TurnNews, RecordError> {
+    ) -> Result<QueueStatus, RecordError> {
         let (group, after) = (group.cloned(), known.revision);
-        let known = TurnNews {
+        let known = QueueStatus {
             last_good: None,
             ..known.clone()
         };

@@ -41,7 +41,7 @@ impl Tls {
     pub(super) fn open(config: &MemberConfig) -> Result<Self, Failure> {
         let tls = Self::read(config)?;
 
-        let [client, peer] = try_roles(config);
+        let [client, peer] = check_certificate_usage(config);
         let has_peers = config.discovery.is_some() || !config.peers.is_empty();
         if has_peers {
             peer.clone()?;
@@ -140,7 +140,7 @@ impl Tls {
 
         let mut warnings = tls.expiry_warnings();
         read_token(config, |warning| warnings.push(warning))?;
-        for outcome in try_roles(config) {
+        for outcome in check_certificate_usage(config) {
             warnings.extend(outcome?);
         }
         Ok(warnings)
@@ -232,7 +232,7 @@ pub(super) fn fingerprint(config: &MemberConfig) -> Fingerprint {
 }
 
 /// Tests whether the client port's and the peer port's certificates are usable. A success may carry a warning.
-fn try_roles(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
+fn check_certificate_usage(config: &MemberConfig) -> [Result<Option<String>, Failure>; 2] {
     let client = config.client_tls.as_ref().map(|files| {
         let warning = roles::check_server(files, &config.client.advertised.host)?;
         match &config.v3 {

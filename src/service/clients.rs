@@ -100,7 +100,7 @@ impl Service {
 
         let endorsers = self.registrar()?.tls.find_endorsers(certificate, key);
         if !endorsers.is_subset(&host.enrolment.cas) {
-            self.take_turn(Some(key))?;
+            self.admit_update(Some(key))?;
             self.change_hosts(&HostChange::Confirm(key, &endorsers | &host.enrolment.cas))
                 .await?;
         }
@@ -108,7 +108,7 @@ impl Service {
         let is_recorded =
             host.details.public_key.is_some() && endorsers.is_disjoint(&host.details.undelivered);
         if !is_recorded && self.has_key_details() {
-            self.take_turn(Some(key))?;
+            self.admit_update(Some(key))?;
             self.change_hosts(&HostChange::RecordCertificate(key, public_key, endorsers))
                 .await?;
         }

@@ -80,7 +80,7 @@ impl Service {
             origin: to_origin(&store, caller, &services),
         });
         let mut response = self.change_records(&change).await?;
-        self.add_news(&mut response, &host, None, false);
+        self.add_queue_status(&mut response, &host, None, false);
         Ok(response)
     }
 
@@ -134,7 +134,7 @@ impl Service {
         let is_operator = order.cause == Cause::Operator;
         let has_coordinator = self.applied().store.has_coordinator();
         let reports = match reports {
-            Some(reports) if self.applied().store.has_rule() => Some(reports),
+            Some(reports) if self.applied().store.has_shared_queue() => Some(reports),
             _ => None,
         };
         let seen = || order.seen.unwrap_or_else(|| self.records_revision());

@@ -16,7 +16,7 @@ use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
 use crate::net::tls::Connector;
 use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
-use crate::store::{HistoryCommand, HistoryOrder, Store};
+use crate::store::{HistoryCommand, HistoryOperation, Store};
 
 /// Maximum attempts to commit a command that passes the local check but is refused when applied.
 const ATTEMPTS_MAX: usize = 3;
@@ -91,7 +91,7 @@ impl Service {
     }
 
     /// Returns the keyspace (v2 or v3) that `order` changes.
-    pub(crate) fn find_changed_keyspace(&self, order: &HistoryOrder) -> Option<Api> {
+    pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         let store = self.applied().store.clone();
         store.find_changed_keyspace(order)
     }
@@ -100,7 +100,7 @@ impl Service {
     pub(crate) async fn commit_order(
         &self,
         caller: Principal,
-        order: HistoryOrder,
+        order: HistoryOperation,
         idempotency_key: Option<&[u8]>,
     ) -> Result<AppliedChange, HistoryFailure> {
         let mut random = [0; 16];

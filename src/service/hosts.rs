@@ -175,7 +175,7 @@ impl Activity {
 
     /// Returns whether the rate limit allows another update of the `enrolled` key, and if so counts it. `None` stands for a
     /// new enrolment.
-    fn take_turn(&mut self, enrolled: Option<KeyId>, now: Instant) -> bool {
+    fn admit_update(&mut self, enrolled: Option<KeyId>, now: Instant) -> bool {
         let Rate { burst, interval } = if enrolled.is_some() {
             UPDATES
         } else {
@@ -359,7 +359,7 @@ impl Service {
 
         self.registrar()?.note_check_in(*key);
         if known.cas != *cas {
-            self.take_turn(Some(*key))?;
+            self.admit_update(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
         }
 
@@ -387,7 +387,7 @@ impl Service {
             return Ok(());
         }
 
-        self.take_turn(Some(key))?;
+        self.admit_update(Some(key))?;
         let validity = Some(TokenValidity {
             ca: ca.id(),
             expiry,
@@ -495,7 +495,7 @@ impl Service {
             return Err(HostError::NameInUse(name.clone()));
         }
 
-        self.take_turn(holder.filter(|holder| holder == key))?;
+        self.admit_update(holder.filter(|holder| holder == key))?;
         self.commit(&change).await?;
         info!(name, token = %id, is_reinstalled = replaces.is_some(), "host enrolled");
         Ok(())
@@ -590,11 +590,11 @@ impl Service {
         }
     }
 
-    pub(super) fn take_turn(&self, enrolled: Option<KeyId>) -> Result<(), HostError> {
+    pub(super) fn admit_update(&self, enrolled: Option<KeyId>) -> Result<(), HostError> {
         let is_allowed = self
             .registrar()?
             .activity()
-            .take_turn(enrolled, Instant::now());
+            .admit_update(enrolled, Instant::now());
         if is_allowed {
             Ok(())
         } else {
@@ -636,7 +636,11 @@ mod tests {
     #[test]
     fn enrolments_have_a_burst_and_a_rate() {
         let (mut activity, start) = (Activity::default(), Instant::now());
-        let mut count = |key, now| (0..1000).filter(|_| activity.take_turn(key, now)).count();
+        let mut count = |key, now| {
+            (0..1000)
+                .filter(|_| activity.admit_update(key, now))
+                .count()
+        };
         for key in [1, 2] {
             assert_eq!(count(Some(KeyId([key; 32])), start), 16);
         }

@@ -41,7 +41,7 @@ impl Service {
         query: &RolloutQuery,
     ) -> Result<Overview, RecordError> {
         let overview = list_visible(&self.read_latest().await?, caller, &query.prefixes);
-        if !overview.has_rule {
+        if !overview.has_shared_queue {
             return Err(Refusal::OldVersion.into());
         }
         if query.probe.is_empty() {
@@ -64,7 +64,7 @@ impl Service {
     pub(crate) async fn read_own_records(&self, host: &str) -> Result<OwnRecords, RecordError> {
         let store = self.read_latest().await?;
         Ok(OwnRecords {
-            has_rule: store.has_rule(),
+            has_shared_queue: store.has_shared_queue(),
             ..store.records().own(host)
         })
     }
@@ -128,7 +128,7 @@ impl Service {
 
         let store = self.applied().store.clone();
         OwnRecords {
-            has_rule: store.has_rule(),
+            has_shared_queue: store.has_shared_queue(),
             ..store.records().own(host)
         }
     }
@@ -191,7 +191,7 @@ impl Service {
                 .take_step(&store, (group, host.name), request)?);
         }
 
-        if !store.has_rule() {
+        if !store.has_shared_queue() {
             host.instance = None;
             request.hook = None;
         }
@@ -199,7 +199,7 @@ impl Service {
             services.extend(self.list_reported_services(reports, &host.name, false));
         }
 
-        let has_rule = request.hook.is_some();
+        let has_shared_queue = request.hook.is_some();
         let recursive = request.recursive;
         let fenced = fence_copies(&store, reports, &host, (&group, &request)).await?;
 
@@ -211,7 +211,7 @@ impl Service {
             instance: host.instance.map(|instance| instance.id),
             request,
             origin: store
-                .has_rule()
+                .has_shared_queue()
                 .then(|| to_origin(&store, caller, &services)),
         };
         let mut response = match fenced {
@@ -219,11 +219,11 @@ impl Service {
             None => self.change_records(&change).await?,
         };
 
-        if has_rule {
+        if has_shared_queue {
             let reads_all = keys
                 .iter()
                 .all(|key| may_read_all(&store, caller, (group.api, key), recursive));
-            self.add_news(&mut response, &host.name, Some(&group), reads_all);
+            self.add_queue_status(&mut response, &host.name, Some(&group), reads_all);
         } else if let Verdict::Wait(obstacle) = response.verdict {
             response.verdict = Verdict::Wait(obstacle.into_released(&host.name));
         }
@@ -232,7 +232,7 @@ impl Service {
 
     /// Adds the queue status of a hook or reboot to `response`. Includes the last good state only if `reads_all` says that the
     /// caller may read all of the hook's keys.
-    pub(super) fn add_news(
+    pub(super) fn add_queue_status(
         &self,
         response: &mut Response,
         host: &str,

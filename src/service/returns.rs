@@ -27,7 +27,8 @@ impl Service {
 
             let store = {
                 let applied = self.applied();
-                let is_due = applied.raft_status.role == Role::Leader && applied.store.has_rule();
+                let is_due =
+                    applied.raft_status.role == Role::Leader && applied.store.has_shared_queue();
                 is_due.then(|| applied.store.clone())
             };
             let earlier = std::mem::take(&mut unlocked);

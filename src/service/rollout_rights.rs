@@ -56,7 +56,7 @@ pub(super) fn list_visible(
             }
         }
 
-        if store.has_rule() {
+        if store.has_shared_queue() {
             for rollout in &mut overview.rollouts {
                 redact(store, caller, rollout);
             }

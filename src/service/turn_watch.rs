@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::Service;
-use crate::fleet::rollout::{Obstacle, QueuePlace, TurnNews, TurnWatch};
+use crate::fleet::rollout::{Obstacle, QueuePlace, QueueStatus, TurnWatch};
 use crate::store::FleetQueue;
 
 /// The minimum interval between queue evaluations. Their cost grows with the number of hosts, so bursts are batched.
@@ -37,11 +37,11 @@ struct TurnWatcher {
     watch: TurnWatch,
     /// The waiter that is ahead of this watcher in the queue, and when it was first seen there.
     preceded: Option<(Obstacle, Instant)>,
-    response: Option<oneshot::Sender<TurnNews>>,
+    response: Option<oneshot::Sender<QueueStatus>>,
 }
 
 impl TurnWatchers {
-    fn add(&self, host: String, watch: TurnWatch) -> oneshot::Receiver<TurnNews> {
+    fn add(&self, host: String, watch: TurnWatch) -> oneshot::Receiver<QueueStatus> {
         let (response, news) = oneshot::channel();
         let mut watchers = self.lock();
 
@@ -119,7 +119,7 @@ impl Service {
         host: String,
         watch: TurnWatch,
         limit: Duration,
-    ) -> TurnNews {
+    ) -> QueueStatus {
         let known = watch.known.clone();
         let news = self.turn_watchers.add(host, watch);
 

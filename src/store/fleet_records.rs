@@ -5,7 +5,7 @@ use crate::fleet::rollout::coordinator::Queue;
 use crate::fleet::rollout::legacy::{Records, Registration, TurnQueue};
 use crate::fleet::rollout::state::{Participant, RecordTable, Rollout};
 use crate::fleet::rollout::{
-    Cause, Group, ListAnnounced, Obstacle, OwnRecords, StepTrust, TurnNews, View,
+    Cause, Group, ListAnnounced, Obstacle, OwnRecords, QueueStatus, StepTrust, View,
 };
 
 /// The records of rollouts and drains, in the representation that the cluster version uses.
@@ -297,7 +297,7 @@ impl FleetQueue<'_> {
     }
 
     /// Returns the status of the host's hook in the rollout `group`. If `group` is `None`, returns the status of its reboot.
-    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
+    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         match self {
             Self::Legacy(queue) => queue.news(host, group),
             Self::Table(queue) => queue.news(host, group),

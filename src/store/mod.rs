@@ -42,7 +42,7 @@ pub use self::tree::path;
 pub use self::tree::reserved;
 pub use self::watch::history;
 pub use apply::EXPIRE_MAX;
-pub(crate) use audit::{HistoryCommand, HistoryOrder, LoggedChange};
+pub(crate) use audit::{HistoryCommand, HistoryOperation, LoggedChange};
 pub use command::{Absent, Check, Command, CommandId, Condition, Stamped};
 pub(crate) use command::{FleetDecision, KeyRenewals, LogEntry, VersionRaise};
 pub use encoding::binary::Malformed;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::SECOND;
-use super::claim::{Action, Claim, Found, Sighting};
+use super::claim::{Action, Claim, Found, StorePosition};
 use super::health::{Health, Reason};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use super::lease_watch::LeaseWatch;
@@ -94,7 +94,7 @@ pub(super) struct Announcer<'a, 'c, K> {
     claim: Claim,
     sharing: SharedRenewal,
     /// The cluster id and store index at the last successful update, used to detect a restore from backup.
-    sighting: Sighting,
+    sighting: StorePosition,
     /// The watch for the removal of the announced key.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
     /// The earliest time to react to a removal, so that a client that keeps removing the key causes no busy loop.
@@ -113,7 +113,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             keyspace: None,
             claim: Claim::default(),
             sharing: SharedRenewal::default(),
-            sighting: Sighting::default(),
+            sighting: StorePosition::default(),
             removal: None,
             next_reaction: Instant::now(),
             may_be_listed: false,

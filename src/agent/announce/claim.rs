@@ -27,14 +27,14 @@ pub(crate) enum Found {
 
 /// The cluster id and store index seen at a read or write of the key. In the v3 keyspace, the indices are revisions.
 #[derive(Debug, Default)]
-pub(super) struct Sighting {
+pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
     /// The index at which another announcer wrote the key, if the last read returned [`Found::Shared`].
     pub(super) shared_write: Option<u64>,
 }
 
-impl Sighting {
+impl StorePosition {
     pub(super) fn is_restored_since(&self, earlier: &Self) -> bool {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::SECOND;
-use super::claim::{Found, Sighting};
+use super::claim::{Found, StorePosition};
 use crate::api::Api;
 use crate::client::{Client, v3};
 
@@ -79,7 +79,7 @@ pub(super) trait Keyspace<'a>: Sized {
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
     /// Returns the cluster id and store index seen at the last read or write of the key.
-    fn sighting(&self) -> Sighting;
+    fn sighting(&self) -> StorePosition;
 
     /// Returns the index or revision of the key's last write or removal. After a read, the result may be an upper bound.
     fn changed_at(&self) -> u64;

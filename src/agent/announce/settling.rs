@@ -55,7 +55,7 @@ pub(super) struct Settling<'a> {
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
     /// The time from which [`FOLLOWER_STOP_TIMEOUT`] is measured: the last change of the key, or the last sign of an outage.
-    followable_since: Cell<Instant>,
+    follower_wait_started: Cell<Instant>,
     /// Whether the wait for the followers has ended, so that only the stop delay is left.
     is_confirmed: Cell<bool>,
     /// Whether every follower that has yet to apply the change is failing.
@@ -73,7 +73,7 @@ impl<'a> Settling<'a> {
             entry,
             status,
             change: watch::Sender::new(None),
-            followable_since: Cell::new(Instant::now()),
+            follower_wait_started: Cell::new(Instant::now()),
             is_confirmed: Cell::new(false),
             is_stuck: watch::Sender::new(false),
         }
@@ -82,7 +82,7 @@ impl<'a> Settling<'a> {
     /// Starts waiting for followers to apply the change at `index`. Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
         let made_at = Instant::now();
-        self.followable_since.set(made_at);
+        self.follower_wait_started.set(made_at);
         self.is_confirmed.set(false);
         self.is_stuck.send_replace(false);
         self.change.send_replace(Some(UnsettledChange {
@@ -137,8 +137,8 @@ impl<'a> Settling<'a> {
     }
 
     async fn wait_for_stop_timeout(&self) {
-        while self.followable_since.get().elapsed() < FOLLOWER_STOP_TIMEOUT {
-            sleep_until(self.followable_since.get() + FOLLOWER_STOP_TIMEOUT).await;
+        while self.follower_wait_started.get().elapsed() < FOLLOWER_STOP_TIMEOUT {
+            sleep_until(self.follower_wait_started.get() + FOLLOWER_STOP_TIMEOUT).await;
         }
     }
 
@@ -195,7 +195,7 @@ impl<'a> Settling<'a> {
             {
                 Ok(Ok(progress)) => {
                     if progress.lacks_reports {
-                        self.followable_since.set(Instant::now());
+                        self.follower_wait_started.set(Instant::now());
                     }
                     return Some(progress);
                 }
@@ -204,7 +204,7 @@ impl<'a> Settling<'a> {
                 Err(_) => self.client.prefer_next(),
             }
 
-            self.followable_since.set(Instant::now());
+            self.follower_wait_started.set(Instant::now());
             sleep(RETRY_AFTER).await;
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::claim::{Found, Sighting};
+use super::claim::{Found, StorePosition};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use crate::client::watch::{Watch, WatchEvent, WatchSubject};
 use crate::client::{Answer, Client, Delete, Get, Node, Put, Request};
@@ -213,8 +213,8 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
     }
 
-    fn sighting(&self) -> Sighting {
-        Sighting {
+    fn sighting(&self) -> StorePosition {
+        StorePosition {
             cluster_id: self.client.cluster_id(),
             index: self.index,
             shared_write: self.shared_write,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Code;
 
-use super::claim::{Found, Sighting};
+use super::claim::{Found, StorePosition};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
 use crate::client::v3::{Call, Error, Watch, WatchEvent};
 use crate::client::{Client, Fault};
@@ -179,8 +179,8 @@ impl<'a> Keyspace<'a> for Key<'a> {
         }
     }
 
-    fn sighting(&self) -> Sighting {
-        Sighting {
+    fn sighting(&self) -> StorePosition {
+        StorePosition {
             cluster_id: self.cluster_id.map(|id| format!("{id:x}")),
             index: self.revision.cast_unsigned(),
             shared_write: self.shared_write,

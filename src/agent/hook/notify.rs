@@ -15,7 +15,7 @@ use crate::host::atomic_file;
 use crate::util::tick::aligned_interval;
 
 /// The delay before an urgent status change is reported, so that a burst of changes shares one report.
-const FOLLOWER_DELAY: Duration = Duration::from_millis(20);
+const URGENT_REPORT_DELAY: Duration = Duration::from_millis(20);
 
 /// The time between two regular reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -132,7 +132,7 @@ impl Notify {
         loop {
             tokio::select! {
                 _ = clock.tick() => {}
-                () = self.urgent_change.notified() => tokio::time::sleep(FOLLOWER_DELAY).await,
+                () = self.urgent_change.notified() => tokio::time::sleep(URGENT_REPORT_DELAY).await,
             }
 
             if limit.is_some() {

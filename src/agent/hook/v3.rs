@@ -244,7 +244,11 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 ///
 /// If `known` is `Whole` or `Prefix`, one check that finds no difference is enough. The future then
 /// never completes.
-async fn wait_for_other_rights(client: Arc<Client>, subject: Subject, known: Coverage) -> Error {
+async fn wait_for_permission_change(
+    client: Arc<Client>,
+    subject: Subject,
+    known: Coverage,
+) -> Error {
     loop {
         tokio::time::sleep(RECHECK_AFTER).await;
         match find_range(&client, &subject).await {
@@ -293,7 +297,7 @@ impl RunningWatch {
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {
             let client = Arc::clone(&self.client);
-            self.outdated = Box::pin(wait_for_other_rights(
+            self.outdated = Box::pin(wait_for_permission_change(
                 client,
                 self.subject.clone(),
                 self.coverage,

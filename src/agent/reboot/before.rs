@@ -22,7 +22,7 @@ use crate::agent::services::{LocalService, is_incomplete, list_reported};
 use crate::config::hostname;
 use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
-use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, TurnNews, Verdict};
+use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
 /// The initial time to wait for a failing follower before cancelling the reboot attempt. A follower
 /// is a hook that reads this host's service keys, typically for a load balancer.
@@ -40,7 +40,7 @@ enum RebootPause {
     Restraint(String),
     Lock(Lock),
     /// Wait for this host's position in the reboot queue to change.
-    Room(TurnNews),
+    Room(QueueStatus),
 }
 
 /// One run of `etcdctl reboot`.
@@ -377,7 +377,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
         let labels = Vec::from_iter(services.iter().map(|service| service.name.clone()));
         let is_overdue = matches!(&self.queued, Some((Obstacle::Precedence { .. }, since)) if since.elapsed() >= WATCH_TIMEOUT);
-        let response = daemon.ask_for_room(&labels, is_overdue).await?;
+        let response = daemon.request_reboot(&labels, is_overdue).await?;
         let Verdict::Wait(obstacle) = response.verdict else {
             self.queued = None;
             self.progress.show("drained this host");
@@ -514,15 +514,15 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 /// Describes a rollout turn on this host that the reboot must wait for, if any.
 ///
 /// - Below cluster version 5, the reboot waits for any turn that this host holds.
-/// - From version 5 on (`has_rule`), it waits only for a running turn, so that a host whose change
+/// - From version 5 on (`has_shared_queue`), it waits only for a running turn, so that a host whose change
 ///   has failed can reboot. If the host is about to ask the cluster for permission to reboot
 ///   (`will_ask`), this returns `None`, because the cluster enforces the wait.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
-    if records.has_rule && will_ask {
+    if records.has_shared_queue && will_ask {
         return None;
     }
 
-    let turn = if records.has_rule {
+    let turn = if records.has_shared_queue {
         records.running.first()?
     } else {
         records.turns.first()?

@@ -7,7 +7,7 @@ use super::{POLL_INTERVAL, RebootError, RebootFailure, RebootSession};
 use crate::client::report::read_own_report;
 use crate::client::{Client, Request};
 use crate::fleet::report::Report;
-use crate::fleet::rollout::{Cause, OwnRecords, Response, TurnNews};
+use crate::fleet::rollout::{Cause, OwnRecords, QueueStatus, Response};
 
 /// A client of the local daemon. It never fails over, because another member would apply the requests to its own host.
 pub(crate) struct Daemon {
@@ -45,7 +45,7 @@ impl Daemon {
     }
 
     /// Asks the cluster for permission to take this host out of service. If it is granted, the cluster drains the host.
-    pub(super) async fn ask_for_room(
+    pub(super) async fn request_reboot(
         &self,
         services: &[String],
         is_overdue: bool,
@@ -57,7 +57,7 @@ impl Daemon {
     }
 
     /// Waits until the place of this host in the queue may have changed.
-    pub(super) async fn wait_for_room(&self, known: &TurnNews) {
+    pub(super) async fn wait_for_room(&self, known: &QueueStatus) {
         while !self
             .client
             .watch_turn(None, known)

@@ -217,14 +217,14 @@ fn owner(
     }
     if let Some(Id::Name(name)) = &parsed.user
         && accounts.user(name).is_none()
-        && new_user(name, document).is_none()
+        && find_document_user(name, document).is_none()
     {
         let message = format!("user {} does not exist", quoted(name));
         return report.reject(owner.position, message);
     }
     if let Some(Id::Name(name)) = &parsed.group
         && !accounts.has_group(name)
-        && new_user(name, document).is_none()
+        && find_document_user(name, document).is_none()
     {
         let message = format!("group {} does not exist", quoted(name));
         return report.reject(owner.position, message);
@@ -235,7 +235,8 @@ fn owner(
 /// Parses an owner like chown(1). `user.group` means `user:group`, unless the whole text is a user name.
 /// `user:` selects the user's primary group.
 fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<Owner> {
-    let is_user = |name: &str| accounts.user(name).is_some() || new_user(name, document).is_some();
+    let is_user =
+        |name: &str| accounts.user(name).is_some() || find_document_user(name, document).is_some();
     let has_dot = accounts.are_known() && !text.contains(':') && !is_user(text);
     let text = if has_dot {
         text.replacen('.', ":", 1)
@@ -247,7 +248,7 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
     let Some(name) = text.strip_suffix(':') else {
         return Some(parsed);
     };
-    let group = match (accounts.user(name), new_user(name, document)) {
+    let group = match (accounts.user(name), find_document_user(name, document)) {
         (Some(account), _) => Some(Id::Number(account.gid)),
         (None, Some(user)) => match &user.primary_group {
             Some(group) => Owner::parse(&format!(":{group}"))?.group,
@@ -259,7 +260,7 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
 }
 
 /// Looks up `name` in the document's `users` section.
-fn new_user<'d>(name: &str, document: &'d Document) -> Option<&'d User> {
+fn find_document_user<'d>(name: &str, document: &'d Document) -> Option<&'d User> {
     let named = |user: &&User| user.name.as_ref().is_some_and(|login| login.value == name);
     document.users.iter().find(named)
 }

@@ -70,7 +70,7 @@ fn check_window(locksmith: &Variables, report: &mut Report) {
 
 /// Adds a note if the host joins through `peers` without a peer secret or another way to authorize the join.
 /// This is not an error, because the image may already contain the secret.
-fn note_missing_proof(document: &Document, report: &mut Report) {
+fn note_missing_join_auth(document: &Document, report: &mut Report) {
     let values = &document.etcd.values;
     let is_set = |name: &&str| {
         let variable = values.get(&format!("ETCD_{name}"));
@@ -113,7 +113,7 @@ fn check_etcd(document: &Document, report: &mut Report) {
             report.no_start(variable.position, error);
         }
     }
-    note_missing_proof(document, report);
+    note_missing_join_auth(document, report);
 
     for (name, variable) in &etcd.values {
         if variable.value.contains(HOSTNAME) && (name != NAME || document.is_etcd2) {

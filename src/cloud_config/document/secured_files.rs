@@ -21,7 +21,7 @@ pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
         let path = find_path(item);
         is_of_etcd = path
             .as_ref()
-            .map_or(is_of_etcd, |path| is_protective(&path.value));
+            .map_or(is_of_etcd, |path| is_security_file(&path.value));
 
         if let Some(path) = &path
             && let Some(content) = item.get("content").and_then(Node::scalar)
@@ -106,7 +106,7 @@ pub(in crate::cloud_config) fn list_items(root: &Node) -> Vec<&Node> {
 }
 
 /// Returns whether `path` looks like a file of etcd options, certificates or secrets, as opposed to a script or a template.
-fn is_protective(path: &str) -> bool {
+fn is_security_file(path: &str) -> bool {
     const SIGNS: &str = "credstore default/ sysconfig/ hooks.d/ etcd.conf client.conf .env .service .crt .pem key pass secret token";
     path.contains("etcd") && SIGNS.split(' ').any(|sign| path.contains(sign))
 }
@@ -158,7 +158,7 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
 
     for entry in entries {
         if is_file
-            && let Some(meant) = find_meant(root, &entry)
+            && let Some(meant) = find_intended_path(root, &entry)
             && !written.iter().any(|path| clean(&path.value) == meant)
         {
             let message = format!(
@@ -173,7 +173,7 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
 }
 
 /// Returns the etcd configuration or credential file that a `path` entry names. A credential's path may contain one typo.
-fn find_meant(root: &Node, entry: &Entry<'_>) -> Option<String> {
+fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,
         None => (

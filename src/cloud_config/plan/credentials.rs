@@ -46,7 +46,9 @@ impl Plan {
         for name in [PEER_SECRET, JOIN_TOKEN, ROLES] {
             let path = format!("{CREDENTIAL_STORE}{name}");
             let is_written = |step: &Step| matches!(step, Step::Write(file) if file.path == path);
-            let Some((position, written)) = find_drop(document, name).zip(digests.get(name)) else {
+            let Some((position, written)) =
+                find_removal_position(document, name).zip(digests.get(name))
+            else {
                 continue;
             };
             if self.steps.iter().any(is_written) {
@@ -127,7 +129,7 @@ impl Plan {
 ///
 /// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator
 /// may take the secret out of the user-data after the first boot.
-fn find_drop(document: &Document, name: &str) -> Option<Position> {
+fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");
     let is_worker = proxy.is_some_and(|mode| matches!(parse_mode(&mode.value), Ok(Some(_))));

@@ -10,7 +10,7 @@ use crate::wal::Configuration;
 
 /// Maximum amount by which a message's term may exceed the local term: 19 days of ten elections a second. Terms never
 /// decrease, so without a limit one message with the highest term would prevent all further elections.
-const TERMS_MAX: u64 = 1 << 24;
+const TERM_JUMP_MAX: u64 = 1 << 24;
 
 /// The term and log position of this member.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct LocalLogState {
 /// The reason why a message is impossible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
-    /// The message's term is more than [`TERMS_MAX`] above this member's.
+    /// The message's term is more than [`TERM_JUMP_MAX`] above this member's.
     #[error("its term is impossibly far above that of this member")]
     Term,
     /// The leader's append would overwrite an entry that this member has committed.
@@ -53,7 +53,7 @@ pub(crate) enum InvalidMessage {
 /// [`InvalidMessage`]: the message must not be passed to the raft crate.
 pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(), InvalidMessage> {
     // Skip this check at term 0, because a joining member does not know the cluster's term yet.
-    if log_state.term > 0 && message.term > log_state.term.saturating_add(TERMS_MAX) {
+    if log_state.term > 0 && message.term > log_state.term.saturating_add(TERM_JUMP_MAX) {
         return Err(InvalidMessage::Term);
     }
 
@@ -186,7 +186,7 @@ mod tests {
         let earlier = RaftMessage { term: 4, ..beyond };
         assert_eq!(check(&earlier, HELD), Ok(()), "raft ignores it");
         let far = RaftMessage {
-            term: HELD.term + TERMS_MAX,
+            term: HELD.term + TERM_JUMP_MAX,
             ..message(RaftKind::Heartbeat)
         };
         assert_eq!(check(&far, HELD), Ok(()), "a later term is followed");

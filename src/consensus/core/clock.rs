@@ -9,7 +9,7 @@ use crate::store::ClusterTime;
 
 /// Limits how fast a clock is set back to match the leader's: 1,000 allows 1 ms per elapsed second.
 /// That is well above the drift between two hardware clocks.
-const BACK_PART: u32 = 1_000;
+const SETBACK_DIVISOR: u32 = 1_000;
 
 /// A reading of the cluster's clock that advances with this member's monotonic time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Clock {
 
         let mut reading = reading;
         if term == self.term {
-            let back = now.saturating_sub(self.taken) / BACK_PART;
+            let back = now.saturating_sub(self.taken) / SETBACK_DIVISOR;
             let back = u64::try_from(back.as_nanos()).unwrap_or(u64::MAX);
             let least = self.read(now).as_nanos().saturating_sub(back);
             reading = reading.max(ClusterTime::from_nanos(least));

@@ -50,7 +50,7 @@ impl Core {
             let has_campaigned = if may_campaign {
                 self.raft.tick()
             } else {
-                self.wait_for_others()
+                self.tick_without_campaign()
             };
             if has_campaigned && self.raft.raft.state == StateRole::PreCandidate {
                 // Draw a new timeout. The raft crate keeps the old one, so two simultaneous candidates would collide again.
@@ -62,7 +62,7 @@ impl Core {
     /// Advances the election timer of a member that may not campaign. Always returns false, meaning that no campaign
     /// started. The timer must keep running, because the raft crate ignores vote requests until the old leader has timed
     /// out.
-    fn wait_for_others(&mut self) -> bool {
+    fn tick_without_campaign(&mut self) -> bool {
         let raft = &mut self.raft.raft;
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
         if raft.election_elapsed == raft.election_timeout() && raft.leader_id != INVALID_ID {

@@ -16,12 +16,12 @@ const LOG_BYTES_MAX: u64 = 64 << 20;
 
 /// Log size required for a snapshot, as a multiple of the last snapshot's size and capped at [`LOG_BYTES_MAX`]. It balances
 /// replay time at a restart against the cost of encoding the whole store.
-const LOG_SHARE: u64 = 4;
+const LOG_SIZE_FACTOR: u64 = 4;
 
 /// Divisor of the store size that gives the limit on overwritten or deleted data on disk. The limit
 /// is at least [`LOG_BYTES_MAX`]. Reaching it triggers a snapshot, because a restart would have to
 /// load that data into memory.
-const OBSOLETE_SHARE: u64 = 5;
+const OBSOLETE_DIVISOR: u64 = 5;
 
 /// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
 const SHRUNK_BYTES_MIN: u64 = 8 << 20;
@@ -47,7 +47,7 @@ pub struct SnapshotJob {
 /// The state that decides when to take a snapshot. A periodic snapshot is due in two cases:
 ///
 /// - The log has reached the configured entry count or [`LOG_BYTES_MAX`], and [has
-///   outgrown](LOG_SHARE) the last snapshot. The second condition keeps the cost proportional to
+///   outgrown](LOG_SIZE_FACTOR) the last snapshot. The second condition keeps the cost proportional to
 ///   the writes.
 /// - The last snapshot and the log together are much larger than the store.
 pub(crate) struct SnapshotSchedule {
@@ -78,7 +78,7 @@ pub(crate) struct SnapshotSchedule {
     /// The last attempt to free space on a full disk by a snapshot.
     for_space: Option<SpaceAttempt>,
     /// A durable snapshot that is not yet recorded in the write-ahead log.
-    to_note: Option<SnapshotMeta>,
+    unrecorded_snapshot: Option<SnapshotMeta>,
 }
 
 /// An attempt to make space on a full disk.
@@ -111,7 +111,7 @@ impl SnapshotSchedule {
             wanted: false,
             is_damaged: false,
             for_space: None,
-            to_note: None,
+            unrecorded_snapshot: None,
         }
     }
 
@@ -126,7 +126,7 @@ impl SnapshotSchedule {
     pub(crate) fn request_up_to(&mut self, index: u64, response: oneshot::Sender<bool>) {
         self.waiting.retain(|(_, response)| !response.is_closed());
         self.waiting.push((index, response));
-        if self.to_note.is_none() {
+        if self.unrecorded_snapshot.is_none() {
             self.respond(self.durable_index, true);
         }
     }
@@ -222,7 +222,7 @@ impl SnapshotSchedule {
     /// Returns whether the log, with `entries` entries since the last snapshot, justifies a new snapshot.
     fn is_enough(&self, entries: u64) -> bool {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
-        let share = self.last_bytes.saturating_mul(LOG_SHARE);
+        let share = self.last_bytes.saturating_mul(LOG_SIZE_FACTOR);
         let bytes = self.last_bytes.max(share.min(LOG_BYTES_MAX));
         let is_enough = |every| is_long(every) && self.log_bytes >= bytes || self.is_obsolete();
         entries > 0 && self.every.is_some_and(is_enough)
@@ -233,7 +233,7 @@ impl SnapshotSchedule {
         let shrunk = self.last_store_bytes.saturating_sub(self.store_bytes);
         let obsolete = (self.last_store_bytes + self.log_bytes).saturating_sub(self.store_bytes);
         shrunk >= SHRUNK_BYTES_MIN.max(self.store_bytes)
-            || obsolete >= LOG_BYTES_MAX.max(self.store_bytes / OBSOLETE_SHARE)
+            || obsolete >= LOG_BYTES_MAX.max(self.store_bytes / OBSOLETE_DIVISOR)
     }
 
     /// Records that the snapshot `meta` is durable. `bytes` is its file size.
@@ -242,7 +242,7 @@ impl SnapshotSchedule {
         self.failures = 0;
         self.last_bytes = bytes;
         self.durable_index = meta.index;
-        self.to_note = Some(meta);
+        self.unrecorded_snapshot = Some(meta);
     }
 
     /// Records that the last snapshot's damaged file was rewritten. `bytes` is the new file size.
@@ -276,18 +276,18 @@ impl SnapshotSchedule {
         self.log_bytes = 0;
         self.store_bytes = store_bytes;
         self.last_store_bytes = store_bytes;
-        self.to_note = None;
+        self.unrecorded_snapshot = None;
         self.respond(meta.index, true);
     }
 
     /// Returns whether a durable snapshot still has to be recorded in the write-ahead log.
     pub(crate) fn has_note(&self) -> bool {
-        self.to_note.is_some()
+        self.unrecorded_snapshot.is_some()
     }
 
     /// Takes the durable snapshot that has to be recorded in the write-ahead log, and notifies the callers that wait for it.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
-        let meta = self.to_note.take()?;
+        let meta = self.unrecorded_snapshot.take()?;
         self.respond(meta.index, true);
         Some(meta)
     }
@@ -322,7 +322,7 @@ mod tests {
             !snapshots.is_enough(100),
             "the image is larger than the log"
         );
-        (snapshots.last_bytes, snapshots.log_bytes) = (1000, 1000 * LOG_SHARE - 1);
+        (snapshots.last_bytes, snapshots.log_bytes) = (1000, 1000 * LOG_SIZE_FACTOR - 1);
         assert!(!snapshots.is_enough(100), "the log is short");
         snapshots.add_applied(1, LOG_BYTES_MAX);
         assert!(snapshots.is_enough(100));

@@ -86,7 +86,7 @@ impl LoadedKeys<'_> {
             .map_err(|error| self.explain(error))?;
 
         let groups = HookGroups::fetch(session, self.wanted.api).await?;
-        self.wanted.hook_prefixes = groups.list_provable(&self.wanted);
+        self.wanted.hook_prefixes = groups.list_trusted_prefixes(&self.wanted);
         if !self.wanted.hook_prefixes.is_empty() {
             plan = self
                 .compare(session)

@@ -42,7 +42,7 @@ impl HookGroups {
 
     /// Lists the prefixes below which the keys file defines hooks. Omits a prefix if hosts would
     /// not trust hooks that this caller writes there.
-    pub(super) fn list_provable(&self, wanted: &WantedKeys) -> Vec<String> {
+    pub(super) fn list_trusted_prefixes(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
             .map(|group| group.prefix.clone())

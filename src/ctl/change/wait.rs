@@ -61,7 +61,7 @@ impl Awaited {
                     .await
                     .map(Self::Hooks)
             } else {
-                find_overlapping(session, api, prefixes, overview.has_rule)
+                find_overlapping(session, api, prefixes, overview.has_shared_queue)
                     .await
                     .map(Self::Rollouts)
             }
@@ -103,7 +103,7 @@ impl ChangeWait<'_> {
 
         let note = if followed.is_undone_by_cluster() {
             self.describe_undo(hooks, &followed).await
-        } else if followed.is_standing() {
+        } else if followed.is_in_effect() {
             self.describe_standing(&followed)
         } else {
             return Err(exit);

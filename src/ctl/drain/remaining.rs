@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The maximum wait for the host's locks and unreported keys to disappear. It is short, because the
 /// processes that own them may ignore drains.
-const SHORT_PATIENCE: Duration = Duration::from_secs(5);
+const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks, which are searched recursively.
 const STANDARD_DIRECTORIES: [&str; 2] = ["/services", "/locks"];
@@ -104,8 +104,8 @@ impl<'a> WithdrawalWatch<'a> {
             let has_ended = if remainder.keys.is_empty() {
                 let has_delay_passed =
                     gone_since.get_or_insert_with(Instant::now).elapsed() >= self.stop_delay;
-                let awaits_others =
-                    !remainder.others.is_empty() && start.elapsed() < patience.min(SHORT_PATIENCE);
+                let awaits_others = !remainder.others.is_empty()
+                    && start.elapsed() < patience.min(UNREPORTED_KEYS_TIMEOUT);
                 let awaits_followers = awaited.is_some() && !(is_forced && is_late);
                 has_delay_passed && !awaits_others && !awaits_followers
             } else {

@@ -75,7 +75,7 @@ impl AwaitedHooks {
                 api,
                 prefixes: prefixes.to_vec(),
             },
-            has_rule: true,
+            has_shared_queue: true,
         };
         let overview = deadline
             .retry(session, || rollouts.fetch(session, &[]))

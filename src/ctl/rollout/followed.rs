@@ -187,7 +187,7 @@ impl FollowedChange {
         let suspects = describe_suspects(session, self.suspects()).await;
         lines.extend(suspects.iter().map(|line| to_line(line)));
 
-        if self.is_standing() {
+        if self.is_in_effect() {
             lines.extend(self.list_remedies());
         }
         if self.progress.is_rolling_back {
@@ -202,7 +202,7 @@ impl FollowedChange {
     }
 
     /// Returns whether the change is still in effect (neither undone nor superseded), so that the rollouts' state reflects it.
-    pub(crate) fn is_standing(&self) -> bool {
+    pub(crate) fn is_in_effect(&self) -> bool {
         !self.is_superseded() && !self.is_undone_by_cluster() && self.progress.undone_by.is_none()
     }
 
@@ -247,7 +247,7 @@ impl FollowedChange {
         };
 
         // Ignore an ended halt while the change is still in effect, because such a halt belongs to an earlier change.
-        if self.is_standing() {
+        if self.is_in_effect() {
             rollout.halt.iter().find(is_of_hook)
         } else {
             rollout
@@ -276,7 +276,7 @@ impl FollowedChange {
             };
         }
 
-        if self.is_standing()
+        if self.is_in_effect()
             && let Some(rollout) = find_rollout(&self.overview, &hook.group)
             && let Some(host) = find_participant(&self.overview, hook)
         {
@@ -299,7 +299,7 @@ impl FollowedChange {
             format!("the rollout is {}", deadline.describe())
         } else if self.is_superseded() {
             "the rollout is superseded".to_owned()
-        } else if is_halted && self.is_standing() {
+        } else if is_halted && self.is_in_effect() {
             "the rollout is halted".to_owned()
         } else if self.is_suspect() {
             format!("change {} has failed", self.id)

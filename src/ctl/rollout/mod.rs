@@ -146,7 +146,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             "wait" => wait::run(session, selection, overview, limit).await,
             "pause" | "unpause" => operator::set_pause(session, overview, verb == "pause").await,
             "resume" => operator::resume(session, overview).await,
-            "release" if overview.has_rule && selection.is_all() => {
+            "release" if overview.has_shared_queue && selection.is_all() => {
                 operator::release_everywhere(session, overview, host()).await
             }
             "release" => operator::release(session, overview, host()).await,

@@ -229,7 +229,7 @@ impl WaitReport {
             }
         }
 
-        if !self.overview.has_rule {
+        if !self.overview.has_shared_queue {
             stderr::line(format_args!("etcdctl: warning: {}", explain::OLD_CLUSTER));
         }
         Ok(output.print_result(&text, &self.to_json())?)
@@ -330,7 +330,7 @@ impl WaitReport {
             return String::new();
         }
 
-        let (purpose, verb) = if self.overview.has_rule && !self.silent.has(&host.name) {
+        let (purpose, verb) = if self.overview.has_shared_queue && !self.silent.has(&host.name) {
             ("to take it out of service and go on", "drain")
         } else {
             ("if it is gone for good", "forget")

@@ -20,7 +20,7 @@ pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Ex
     }
     if parts.is_empty() {
         parts.push("No hook with rollout is registered\n".to_owned());
-    } else if !overview.has_rule {
+    } else if !overview.has_shared_queue {
         parts.push(format!("{}\n", explain::OLD_CLUSTER));
     }
 

@@ -123,7 +123,8 @@ impl WaitTargets {
     /// Lists the rollouts to which this wait has not yet sent a probe. Empty below cluster version 5.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
-        let is_due = |group: &&Group| self.first.has_rule && !self.probes.contains_key(*group);
+        let is_due =
+            |group: &&Group| self.first.has_shared_queue && !self.probes.contains_key(*group);
         groups.filter(is_due).cloned().collect()
     }
 
@@ -380,7 +381,7 @@ impl WaitTargets {
     }
 
     fn can_confirm(&self, host: &ListedHost) -> bool {
-        self.first.has_rule && !host.lacks_rule
+        self.first.has_shared_queue && !host.lacks_rule
     }
 
     fn find_confirmation(

@@ -44,7 +44,7 @@ const RESTART_GRACE: Duration = Duration::from_secs(20);
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,
     /// Whether the cluster supports rollout queries and probes, which need cluster version 5.
-    pub(super) has_rule: bool,
+    pub(super) has_shared_queue: bool,
 }
 
 /// Finds the rollouts with a key at, above or below one of the prefixes.
@@ -56,13 +56,13 @@ pub(crate) async fn find_overlapping(
     session: &Session,
     api: Api,
     prefixes: &[String],
-    has_rule: bool,
+    has_shared_queue: bool,
 ) -> Result<AwaitedRollouts, Exit> {
     let prefixes = prefixes.to_vec();
     let selection = RolloutSelection::Overlapping { api, prefixes };
     let awaited = AwaitedRollouts {
         selection,
-        has_rule,
+        has_shared_queue,
     };
 
     awaited
@@ -81,10 +81,10 @@ pub(super) async fn run(
     check_keyspace(session, &selection, &overview).await?;
     warn_of_unfollowed(session, &selection, &overview).await;
 
-    let has_rule = overview.has_rule;
+    let has_shared_queue = overview.has_shared_queue;
     let awaited = AwaitedRollouts {
         selection,
-        has_rule,
+        has_shared_queue,
     };
     awaited
         .follow(session, overview, WaitDeadline::new(limit), false)
@@ -329,7 +329,7 @@ impl AwaitedRollouts {
         session: &Session,
         probed: &[Group],
     ) -> Result<Overview, RecordError> {
-        if !self.has_rule {
+        if !self.has_shared_queue {
             return session.client.fetch_rollouts().await;
         }
 

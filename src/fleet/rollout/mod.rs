@@ -31,8 +31,8 @@ mod view;
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
 pub(crate) use instances::{ListAnnounced, is_same_service, matches_service_name, to_service_keys};
 pub(crate) use news::{
-    HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, RebootQueueing,
-    RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnNews, TurnTerms, TurnWatch,
+    HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, QueueStatus, RebootQueueing,
+    RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnTerms, TurnWatch,
 };
 pub(crate) use outcome::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,

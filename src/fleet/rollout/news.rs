@@ -22,7 +22,7 @@ pub(crate) struct HookFacts {
     pub(crate) file: String,
     /// The keys that the host announces. The receiving member moves them to [`StepOrigin::services`].
     pub(crate) services: Vec<String>,
-    /// The last confirmation request ([`TurnNews::probe`]) that the hook answered by rereading its file and keys.
+    /// The last confirmation request ([`QueueStatus::probe`]) that the hook answered by rereading its file and keys.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
     /// Whether the hook's service is already down.
@@ -103,7 +103,7 @@ pub(crate) enum QueuePlace {
 /// The queue status of one hook or reboot, sent to its host in a response or through a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct TurnNews {
+pub(crate) struct QueueStatus {
     pub(crate) revision: u64,
     /// The revision at which hosts were last asked to reread their hook files and keys.
     pub(crate) probe: u64,
@@ -186,7 +186,7 @@ impl ListedBlocker {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TurnWatch {
     pub(crate) group: Option<Group>,
-    pub(crate) known: TurnNews,
+    pub(crate) known: QueueStatus,
 }
 
 /// The reason why the services of a host may be down.
@@ -242,7 +242,7 @@ impl StepTrust {
     }
 }
 
-impl TurnNews {
+impl QueueStatus {
     /// Returns whether this status differs from `other` in a way that the host must react to.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
         let signals = |news: &Self| (news.probe, news.is_drained, news.is_behind, news.place);

@@ -12,8 +12,8 @@ pub(crate) struct Overview {
     pub(crate) rollouts: Vec<ListedRollout>,
     pub(crate) drains: Vec<Drain>,
     /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
-    #[serde(default)]
-    pub(crate) has_rule: bool,
+    #[serde(default, rename = "hasRule")]
+    pub(crate) has_shared_queue: bool,
     #[serde(default)]
     pub(crate) out: Vec<ListedOut>,
     #[serde(default)]
@@ -192,8 +192,8 @@ pub(crate) struct OwnRecords {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) needs_followers: Vec<String>,
     /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
-    #[serde(default)]
-    pub(crate) has_rule: bool,
+    #[serde(default, rename = "hasRule")]
+    pub(crate) has_shared_queue: bool,
 }
 
 /// The drains of one host.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::advice::format_command;
 use super::{
-    Group, HookFacts, ListedBlocker, OutCause, QueuePlace, RebootQueueing, TurnNews, View,
+    Group, HookFacts, ListedBlocker, OutCause, QueuePlace, QueueStatus, RebootQueueing, View,
 };
 
 /// The key of CoreOS's reboot lock. Write permission for this key lets a caller drain its own host
@@ -195,7 +195,7 @@ pub(crate) struct Response {
     pub(crate) verdict: Verdict,
     /// The sender's queue status. `None` below cluster version 5, and for 0.2.0 agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) news: Option<TurnNews>,
+    pub(crate) news: Option<QueueStatus>,
     /// The exact reason for a wait, which `verdict` only approximates for older clients.
     /// For an accepted drain or override, this is instead a warning about the outage that it causes.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -20,7 +20,7 @@ use crate::http::reply::{self, Reply};
 use crate::service::Refused;
 use crate::service::authorship::find_author_or_member;
 use crate::service::history::HistoryFailure;
-use crate::store::HistoryOrder;
+use crate::store::HistoryOperation;
 
 /// The extension of a request at an address where the v2 API is off.
 #[derive(Clone)]
@@ -123,11 +123,11 @@ async fn respond(
         HistoryRoute::Apply => {
             let order: ApplyRequest = parse(body).await?;
             check_values(api, &order.wanted)?;
-            HistoryOrder::Apply(order)
+            HistoryOperation::Apply(order)
         }
-        HistoryRoute::Undo => HistoryOrder::Undo(parse(body).await?),
-        HistoryRoute::Track => HistoryOrder::Track(trim(parse(body).await?)),
-        HistoryRoute::Untrack => HistoryOrder::Untrack(trim(parse(body).await?)),
+        HistoryRoute::Undo => HistoryOperation::Undo(parse(body).await?),
+        HistoryRoute::Track => HistoryOperation::Track(trim(parse(body).await?)),
+        HistoryRoute::Untrack => HistoryOperation::Untrack(trim(parse(body).await?)),
     };
     if hides_v2 {
         check_keyspace(service.find_changed_keyspace(&order))?;

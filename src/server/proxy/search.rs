@@ -28,7 +28,7 @@ pub(super) enum NoRoute {
     #[error("{}", list_reasons(.reasons))]
     Unusable {
         reasons: Vec<(Address, String)>,
-        has_met_tls: bool,
+        suspects_tls_mismatch: bool,
     },
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Search<'a> {
     foreign: Vec<Polled>,
     /// Whether an error suggests a TLS mismatch: a failed handshake, or a non-HTTP response to a
     /// plain request.
-    has_met_tls: bool,
+    suspects_tls_mismatch: bool,
     pub(super) reasons: Vec<(Address, String)>,
 }
 
@@ -53,7 +53,7 @@ impl<'a> Search<'a> {
             asked: Vec::new(),
             unhealthy: None,
             foreign: Vec::new(),
-            has_met_tls: false,
+            suspects_tls_mismatch: false,
             reasons: Vec::new(),
         }
     }
@@ -100,7 +100,7 @@ impl<'a> Search<'a> {
                     }
                 }
                 Err(reason) => {
-                    self.has_met_tls |= reason.kind() == io::ErrorKind::InvalidData;
+                    self.suspects_tls_mismatch |= reason.kind() == io::ErrorKind::InvalidData;
                     self.reasons.push((address, reason.to_string()));
                 }
             }
@@ -135,7 +135,7 @@ impl<'a> Search<'a> {
         self.reasons.sort();
         Err(NoRoute::Unusable {
             reasons: self.reasons,
-            has_met_tls: self.has_met_tls,
+            suspects_tls_mismatch: self.suspects_tls_mismatch,
         })
     }
 }

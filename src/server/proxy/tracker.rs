@@ -310,7 +310,7 @@ impl Tracker {
         if matches!(
             fault,
             NoRoute::Unusable {
-                has_met_tls: true,
+                suspects_tls_mismatch: true,
                 ..
             }
         ) && !self.has_tls

@@ -23,7 +23,7 @@ impl Store {
             index: self.index,
         })?;
 
-        Ok(self.answer_without_change(if created {
+        Ok(self.no_change_response(if created {
             Action::Create
         } else {
             Action::Update

@@ -10,7 +10,7 @@ impl Store {
         if self.members.get(change.member).is_some() {
             self.alarms.set(change);
         }
-        self.answer_without_change(Action::Update)
+        self.no_change_response(Action::Update)
     }
 
     /// Describes an alarm for users. For a quota alarm, also suggests a compaction if there are old v3 versions to free.
@@ -67,7 +67,7 @@ impl Store {
     }
 
     /// Returns the response for a command that changes no key. The event is not published, and the index does not advance.
-    pub(super) fn answer_without_change(&self, action: Action) -> Event {
+    pub(super) fn no_change_response(&self, action: Action) -> Event {
         Event {
             action,
             node: Node::directory(self.index).view(&Path::root(), self.clock),

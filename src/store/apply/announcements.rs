@@ -22,14 +22,14 @@ impl Store {
         term: u64,
     ) -> Result<Outcome, Error> {
         if self.version < ClusterVersion::V6 || command.rules != self.access_hash {
-            return Err(self.ask_to_repeat());
+            return Err(self.rules_changed_error());
         }
 
         let mut results = Vec::new();
         for renewal in &command.renewals {
             let event = self
                 .renew_key(&command.caller, renewal, term)
-                .unwrap_or_else(|| self.answer_without_change(Action::Get));
+                .unwrap_or_else(|| self.no_change_response(Action::Get));
             results.push(Arc::new(event));
         }
 
@@ -45,7 +45,7 @@ impl Store {
             Api::V2 => self.refresh_announced(renewal),
             Api::V3 => {
                 self.renew_lease_of_key(caller, renewal, term)?;
-                Some(self.answer_without_change(Action::CompareAndSwap))
+                Some(self.no_change_response(Action::CompareAndSwap))
             }
         }
     }

@@ -16,7 +16,7 @@ impl Store {
             cause: refusal.to_string(),
             index: self.index,
         })?;
-        Ok(self.answer_without_change(Action::Update))
+        Ok(self.no_change_response(Action::Update))
     }
 
     /// Changes the enrolled hosts. On an error, nothing is changed.

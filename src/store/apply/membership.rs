@@ -31,7 +31,7 @@ impl Store {
 
         let before = self.members.get(member.id).cloned();
         if let Some(before) = &before
-            && self.has_rule()
+            && self.has_shared_queue()
         {
             self.records.rename(&before.member.name, &member.name);
         }
@@ -94,7 +94,7 @@ impl Store {
         if self.version >= ClusterVersion::V4 {
             self.members.set_client_urls(id, urls.to_vec());
         }
-        self.answer_without_change(Action::Update)
+        self.no_change_response(Action::Update)
     }
 
     /// Writes the cluster's settings to `/_etcd/config`.

@@ -71,7 +71,7 @@ impl Store {
     }
 
     /// Returns the error that tells the proposing member to authorize the write again and retry it.
-    pub(super) fn ask_to_repeat(&self) -> Error {
+    pub(super) fn rules_changed_error(&self) -> Error {
         Error {
             code: Code::RulesChanged,
             cause: "the request was not carried out; send it again".to_owned(),
@@ -91,7 +91,7 @@ impl Store {
         } = command
         {
             if !self.still_allows(*check, checked) {
-                return Err(self.ask_to_repeat());
+                return Err(self.rules_changed_error());
             }
             command = checked;
         }
@@ -140,7 +140,7 @@ impl Store {
                     return Ok(None);
                 }
                 self.apply_order(command, author, *id, events);
-                Ok(Some(self.answer_without_change(Action::Update).into()))
+                Ok(Some(self.no_change_response(Action::Update).into()))
             }
             LogEntry::Raise { stamp, id, raise } => {
                 if !self.begin_entry(*stamp, *id) {

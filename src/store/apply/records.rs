@@ -19,7 +19,7 @@ impl Store {
         let list_announced = |directory: &str| self.list_announced(directory);
         match &self.records {
             FleetRecords::Table(table) => Queue::new(table.state(), &list_announced).overview(),
-            FleetRecords::Legacy(records) if self.has_rule() => {
+            FleetRecords::Legacy(records) if self.has_shared_queue() => {
                 records.overview_with(&TurnQueue::new(records, &list_announced))
             }
             FleetRecords::Legacy(records) => records.overview(),
@@ -41,7 +41,7 @@ impl Store {
 
     /// Returns whether hosts wait in one shared queue to apply changes and to reboot, as they do
     /// from cluster version 5 on.
-    pub(crate) fn has_rule(&self) -> bool {
+    pub(crate) fn has_shared_queue(&self) -> bool {
         self.version >= ClusterVersion::V5
     }
 
@@ -57,7 +57,7 @@ impl Store {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
 
-        let verdict = if self.has_rule() {
+        let verdict = if self.has_shared_queue() {
             records.apply_ruled(change, &|directory| self.list_announced(directory))?
         } else if change.needs_version_5() {
             return Err(Refusal::OldVersion);
@@ -154,7 +154,7 @@ impl Store {
             && let FleetRecords::Table(table) = &mut self.records
             && table.apply(&decision.update)
         {
-            return Ok(self.answer_without_change(Action::Update));
+            return Ok(self.no_change_response(Action::Update));
         }
         Err(self.refuse_record_entry())
     }
@@ -165,7 +165,7 @@ impl Store {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);
             if verdict == Verdict::Accepted {
-                return Ok(self.answer_without_change(Action::Update));
+                return Ok(self.no_change_response(Action::Update));
             }
         }
         Err(self.refuse_record_entry())

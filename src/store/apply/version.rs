@@ -25,7 +25,7 @@ impl Store {
         }
 
         self.upgrade(raise.version);
-        Ok(self.answer_without_change(Action::Update))
+        Ok(self.no_change_response(Action::Update))
     }
 
     /// Migrates the store to the cluster version `version`. Never lowers the cluster version.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::record::{AuditRecord, RecordClass, weigh};
-use super::{HistoryCommand, HistoryOrder};
+use super::{HistoryCommand, HistoryOperation};
 use crate::access::Author;
 use crate::api::Api;
 use crate::fleet::history::{
@@ -54,7 +54,7 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     put_caller(out, &command.caller);
 
     match &command.order {
-        HistoryOrder::Apply(request) => {
+        HistoryOperation::Apply(request) => {
             let wanted = &request.wanted;
             let order = if !wanted.hook_prefixes.is_empty() {
                 APPLY_WITH_HOOKS
@@ -82,13 +82,13 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
                 out.extend([request.undo_on_failure, request.secret].map(u8::from));
             }
         }
-        HistoryOrder::Undo(request) => {
+        HistoryOperation::Undo(request) => {
             out.extend([2, u8::from(request.force)]);
             put_number(out, request.id);
             put_bytes(out, request.message.as_bytes());
         }
-        HistoryOrder::Track(tracked) => put_tracked(out, 3, tracked),
-        HistoryOrder::Untrack(tracked) => put_tracked(out, 4, tracked),
+        HistoryOperation::Track(tracked) => put_tracked(out, 3, tracked),
+        HistoryOperation::Untrack(tracked) => put_tracked(out, 4, tracked),
     }
     body.into()
 }
@@ -104,7 +104,7 @@ pub(in crate::store) fn decode_history_command(
 
     let order = match reader.byte()? {
         order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS) => {
-            HistoryOrder::Apply(ApplyRequest {
+            HistoryOperation::Apply(ApplyRequest {
                 wanted: WantedKeys {
                     api: read_api(reader)?,
                     prefixes: read_list(reader, read_text)?,
@@ -124,13 +124,13 @@ pub(in crate::store) fn decode_history_command(
                 secret: order != APPLY && reader.flag()?,
             })
         }
-        2 => HistoryOrder::Undo(UndoRequest {
+        2 => HistoryOperation::Undo(UndoRequest {
             force: reader.flag()?,
             id: reader.number()?,
             message: read_text(reader)?,
         }),
-        3 => HistoryOrder::Track(read_tracked(reader)?),
-        4 => HistoryOrder::Untrack(read_tracked(reader)?),
+        3 => HistoryOperation::Track(read_tracked(reader)?),
+        4 => HistoryOperation::Untrack(read_tracked(reader)?),
         _ => return Err(Malformed("an unknown order of the history")),
     };
 

@@ -9,11 +9,11 @@ pub(crate) struct HistoryCommand {
     /// The idempotency token, which only retries of the same request share.
     pub(crate) token: [u64; 2],
     pub(crate) caller: Principal,
-    pub(crate) order: HistoryOrder,
+    pub(crate) order: HistoryOperation,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum HistoryOrder {
+pub(crate) enum HistoryOperation {
     Apply(ApplyRequest),
     Undo(UndoRequest),
     /// Starts recording the changes below a prefix, given without a trailing slash.

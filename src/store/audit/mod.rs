@@ -27,6 +27,6 @@ mod record;
 mod tests;
 mod writes;
 
-pub(crate) use command::{HistoryCommand, HistoryOrder};
+pub(crate) use command::{HistoryCommand, HistoryOperation};
 pub(super) use log::AuditLog;
 pub(crate) use query::LoggedChange;

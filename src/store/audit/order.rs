@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::administration::AdminAction;
-use super::command::{HistoryCommand, HistoryOrder};
+use super::command::{HistoryCommand, HistoryOperation};
 use super::keys::to_path;
 use super::log::{PREFIXES_MAX, PrefixOwner};
 use super::plan::{check_prefix, refuse};
@@ -42,14 +42,16 @@ impl Store {
     }
 
     /// Returns the keyspace that a command affects, or `None` for the undo of an unknown change or of a change without keys.
-    pub(crate) fn find_changed_keyspace(&self, order: &HistoryOrder) -> Option<Api> {
+    pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         match order {
-            HistoryOrder::Apply(request) => Some(request.wanted.api),
-            HistoryOrder::Undo(request) => {
+            HistoryOperation::Apply(request) => Some(request.wanted.api),
+            HistoryOperation::Undo(request) => {
                 let undone = self.audit.find(request.id)?;
                 (!undone.keys.is_empty()).then_some(undone.api)
             }
-            HistoryOrder::Track(tracked) | HistoryOrder::Untrack(tracked) => Some(tracked.api),
+            HistoryOperation::Track(tracked) | HistoryOperation::Untrack(tracked) => {
+                Some(tracked.api)
+            }
         }
     }
 
@@ -75,7 +77,7 @@ impl Store {
         let mut result = count_keys(&record.keys);
         result.index = self.position_in(api);
         match &command.order {
-            HistoryOrder::Apply(request) => {
+            HistoryOperation::Apply(request) => {
                 let file = record.file.clone();
                 let index = result.index;
                 let known = self.audit.prefixes_mut(api);
@@ -93,14 +95,14 @@ impl Store {
                     self.record_action(action, author, id);
                 }
             }
-            HistoryOrder::Undo(_) => {}
-            HistoryOrder::Track(TrackedPrefix { prefix, .. }) => {
+            HistoryOperation::Undo(_) => {}
+            HistoryOperation::Track(TrackedPrefix { prefix, .. }) => {
                 if self.audit.prefixes_mut(api).tracked.insert(prefix) {
                     result.id = self.record_action(describe("track", prefix), author, id);
                 }
             }
-            HistoryOrder::Untrack(TrackedPrefix { prefix, .. }) => {
-                self.drop_void_proofs(api);
+            HistoryOperation::Untrack(TrackedPrefix { prefix, .. }) => {
+                self.drop_stale_proofs(api);
                 self.audit.untrack(api, prefix);
                 result.id = self.record_action(describe("untrack", prefix), author, id);
             }
@@ -137,15 +139,15 @@ impl Store {
 
         let caller = &command.caller;
         let record = match &command.order {
-            HistoryOrder::Apply(request) => self.plan_apply(caller, request)?,
-            HistoryOrder::Undo(request) => self.plan_undo(caller, request)?,
-            HistoryOrder::Track(TrackedPrefix { api, prefix })
-            | HistoryOrder::Untrack(TrackedPrefix { api, prefix }) => {
+            HistoryOperation::Apply(request) => self.plan_apply(caller, request)?,
+            HistoryOperation::Undo(request) => self.plan_undo(caller, request)?,
+            HistoryOperation::Track(TrackedPrefix { api, prefix })
+            | HistoryOperation::Untrack(TrackedPrefix { api, prefix }) => {
                 if !self.is_administrator(caller) {
                     return Err(refuse(prefix, "only root can change its tracking"));
                 }
                 check_prefix(*api, prefix)?;
-                if matches!(command.order, HistoryOrder::Track(_)) {
+                if matches!(command.order, HistoryOperation::Track(_)) {
                     self.check_trackable(*api, prefix)?;
                 } else {
                     self.check_untrackable(*api, prefix)?;
@@ -215,7 +217,7 @@ impl Store {
 
     fn check_untrackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
         let tracked = self.audit.tracked(api);
-        let reason = match tracked.find_around(prefix) {
+        let reason = match tracked.find_enclosing(prefix) {
             _ if tracked.clone().remove_within(prefix) => return Ok(()),
             Some(outer) => format!(
                 "it is tracked as a part of {}; untrack that",

@@ -40,7 +40,7 @@ impl PrefixSet {
     }
 
     /// Returns the prefix in the set that equals or encloses `prefix`.
-    pub(super) fn find_around(&self, prefix: &str) -> Option<&str> {
+    pub(super) fn find_enclosing(&self, prefix: &str) -> Option<&str> {
         self.find(format!("{prefix}/").as_bytes())
     }
 
@@ -51,7 +51,7 @@ impl PrefixSet {
 
     /// Adds a prefix, replacing the prefixes nested in it. Returns false if the set already covers it.
     pub(super) fn insert(&mut self, prefix: &str) -> bool {
-        if self.find_around(prefix).is_some() {
+        if self.find_enclosing(prefix).is_some() {
             return false;
         }
 

@@ -150,7 +150,7 @@ impl Store {
     }
 
     /// Removes the stale proofs of untracked keys that have since been overwritten or deleted.
-    pub(super) fn drop_void_proofs(&mut self, api: Api) {
+    pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 
         for (key, _) in proofs.iter() {

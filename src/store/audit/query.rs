@@ -79,7 +79,7 @@ impl Store {
                 may_list(key) || rights.permits_key(Permission::Read, key.as_bytes())
             });
             let prefixes = self.audit.tracked(api);
-            let enclosing = key.and_then(|key| prefixes.find_around(key));
+            let enclosing = key.and_then(|key| prefixes.find_enclosing(key));
             let shown = prefixes
                 .iter()
                 .filter(|prefix| may_list(prefix) || enclosing == Some(*prefix));

@@ -12,7 +12,7 @@ use proptest::prelude::*;
 
 use super::log::RECORDS_MAX;
 use super::record::RECORD_BYTES_MAX;
-use super::{HistoryCommand, HistoryOrder};
+use super::{HistoryCommand, HistoryOperation};
 use crate::access::{Author, Change, Principal};
 use crate::api::Api;
 use crate::cluster::{ClusterVersion, Member, MemberId, PublicKey};
@@ -91,7 +91,7 @@ impl Site {
         self.send(&codec::encode_command(command));
     }
 
-    fn order(&mut self, order: HistoryOrder) -> Result<AppliedChange, ChangeRefusal> {
+    fn order(&mut self, order: HistoryOperation) -> Result<AppliedChange, ChangeRefusal> {
         let (token, caller) = ([self.sent.len() as u64, 1], Principal::Root);
         let command = HistoryCommand {
             token,
@@ -116,7 +116,7 @@ impl Site {
             hook_prefixes: Vec::new(),
         };
         let (expect, message) = (None, "why".to_owned());
-        self.order(HistoryOrder::Apply(ApplyRequest {
+        self.order(HistoryOperation::Apply(ApplyRequest {
             wanted,
             expect,
             message,
@@ -126,7 +126,7 @@ impl Site {
 
     fn undo(&mut self, id: u64) -> Result<AppliedChange, ChangeRefusal> {
         let (force, message) = (true, String::new());
-        self.order(HistoryOrder::Undo(UndoRequest { id, force, message }))
+        self.order(HistoryOperation::Undo(UndoRequest { id, force, message }))
     }
 
     fn prefix(&self, prefix: &str) -> TrackedPrefix {
@@ -352,7 +352,7 @@ fn keys_are_bounded_and_push_out_no_administration() {
 #[test]
 fn untracking_drops_the_values_of_its_prefix_only() {
     let mut site = Site::new(Api::V2);
-    site.order(HistoryOrder::Track(site.prefix("/s2")))
+    site.order(HistoryOperation::Track(site.prefix("/s2")))
         .expect("tracked");
     for (key, value) in [
         ("/s/a", "leaked"),
@@ -364,11 +364,11 @@ fn untracking_drops_the_values_of_its_prefix_only() {
     }
     for prefix in ["/s/a", "/t"] {
         assert!(
-            site.order(HistoryOrder::Untrack(site.prefix(prefix)))
+            site.order(HistoryOperation::Untrack(site.prefix(prefix)))
                 .is_err()
         );
     }
-    site.order(HistoryOrder::Untrack(site.prefix("/s")))
+    site.order(HistoryOperation::Untrack(site.prefix("/s")))
         .expect("untracked");
     site.put("/s/a", "later", None);
     let image = String::from_utf8_lossy(&site.to_image()).into_owned();
@@ -423,11 +423,11 @@ fn commands_and_the_image_keep_their_bytes() {
             .apply(&[("/s/a", "1"), ("/s/d/b", "")])
             .expect("applied");
         site.undo(applied.id.expect("a change")).expect("undone");
-        site.order(HistoryOrder::Track(site.prefix("/t")))
+        site.order(HistoryOperation::Track(site.prefix("/t")))
             .expect("tracked");
         site.put("/t/a", "2", None);
     }
-    site.order(HistoryOrder::Untrack(site.prefix("/t")))
+    site.order(HistoryOperation::Untrack(site.prefix("/t")))
         .expect("untracked");
     let (name, password, roles) = ("ann".to_owned(), "hash".to_owned(), [].into());
     site.run(&Command::ChangeAccess(Change::CreateUser {

@@ -105,7 +105,7 @@ impl Store {
     ) -> Result<Option<Outcome>, Error> {
         let command = &entry.command;
         if author.is_none() && matches!(command, Command::Checked { .. }) {
-            return Err(self.ask_to_repeat());
+            return Err(self.rules_changed_error());
         }
 
         // Save the old state for the diff. For a single key, save only its node: a cloned tree would force a copy on write.

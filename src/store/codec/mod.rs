@@ -22,7 +22,7 @@ use super::audit::codec::decode_history_command;
 pub(crate) use super::audit::codec::{encode_authored, encode_history_command, split_authored};
 pub use super::encoding::binary::Malformed;
 use super::encoding::binary::{Reader, put_bytes, put_length, put_member_id, put_number, put_path};
-use super::encoding::{USUAL_BYTES, kind};
+use super::encoding::{COMMAND_CAPACITY_BYTES, kind};
 use super::{
     Absent, Alarm, AlarmChange, Check, ClusterTime, Command, CommandId, Condition, LogEntry, Path,
     Stamped, VersionRaise, WallTime, mvcc,
@@ -48,7 +48,7 @@ const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
 
 /// Encodes a command as the body of a log entry, without a timestamp or id.
 pub fn encode_command(command: &Command) -> Bytes {
-    let mut out = Vec::with_capacity(USUAL_BYTES);
+    let mut out = Vec::with_capacity(COMMAND_CAPACITY_BYTES);
     put_command(&mut out, command);
     Bytes::from(out)
 }
@@ -56,7 +56,7 @@ pub fn encode_command(command: &Command) -> Bytes {
 /// Encodes `command` as if wrapped in [`Command::Checked`]. If an idempotency `key` is given, the
 /// command is first wrapped in [`Command::Once`].
 pub(crate) fn encode_checked(check: Check, key: Option<&[u8]>, command: &Command) -> Bytes {
-    let mut out = Vec::with_capacity(USUAL_BYTES);
+    let mut out = Vec::with_capacity(COMMAND_CAPACITY_BYTES);
     put_checked(&mut out, check, key, command);
     Bytes::from(out)
 }
@@ -372,7 +372,7 @@ fn command(reader: &mut Reader<'_>) -> Result<Command, Malformed> {
     };
     let check = Check { rules, absent };
     let kind = reader.byte()?;
-    if !is_on_keys(kind) && kind != kind::ONCE {
+    if !is_key_command(kind) && kind != kind::ONCE {
         return Err(Malformed("a check of another command"));
     }
     let command = Box::new(unchecked(kind, reader)?);
@@ -380,7 +380,7 @@ fn command(reader: &mut Reader<'_>) -> Result<Command, Malformed> {
 }
 
 /// Returns whether `kind` is the type tag of a single-key write or a transaction.
-fn is_on_keys(kind: u8) -> bool {
+fn is_key_command(kind: u8) -> bool {
     matches!(
         kind,
         kind::SET..=kind::COMPARE_AND_DELETE | kind::TRANSACTION
@@ -393,7 +393,7 @@ fn unchecked(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
     }
     let key = reader.value()?;
     let kind = reader.byte()?;
-    if !is_on_keys(kind) {
+    if !is_key_command(kind) {
         return Err(Malformed("an idempotency key of another command"));
     }
     let command = Box::new(single(kind, reader)?);

@@ -6,4 +6,4 @@ pub(crate) mod hash;
 pub(super) mod kind;
 
 /// The initial capacity of the buffer for a command, in bytes.
-pub(super) const USUAL_BYTES: usize = 512;
+pub(super) const COMMAND_CAPACITY_BYTES: usize = 512;

@@ -13,7 +13,7 @@ use crate::access::hosts::{HostIdentity, KeyId};
 use crate::store::encoding::binary::{
     Malformed, Reader, put_bytes, put_length, put_member_id, put_number,
 };
-use crate::store::encoding::{self, USUAL_BYTES};
+use crate::store::encoding::{self, COMMAND_CAPACITY_BYTES};
 
 /// Maximum nesting depth of transactions that the decoder accepts. It exceeds the depth that validation allows.
 const DEPTH_MAX: usize = 130;
@@ -35,7 +35,7 @@ mod kind {
 
 /// Encodes an operation and its caller as the body of a log command.
 pub(crate) fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
-    let mut body = Vec::with_capacity(USUAL_BYTES);
+    let mut body = Vec::with_capacity(COMMAND_CAPACITY_BYTES);
     let out = &mut body;
     out.push(encoding::kind::V3);
     put_caller(out, caller);

@@ -86,7 +86,7 @@ pub(crate) struct Queue {
     rules: Rules,
     by_key: BTreeMap<String, VecDeque<Entry>>,
     /// The keys that have a waiting change and no running command, by the sequence number of their oldest change.
-    fronts: BTreeMap<u64, String>,
+    ready_keys: BTreeMap<u64, String>,
     /// The number of running commands, including finished commands that still await [`Queue::settle`].
     running: usize,
     count: usize,
@@ -111,7 +111,7 @@ impl Queue {
         Self {
             rules,
             by_key: BTreeMap::new(),
-            fronts: BTreeMap::new(),
+            ready_keys: BTreeMap::new(),
             running: 0,
             count: 0,
             bytes: 0,
@@ -138,7 +138,8 @@ impl Queue {
         let debounce = self.rules.debounce;
         let entries = self.by_key.entry(key.clone()).or_default();
         let is_last_unstarted = entries.back().is_some_and(|last| {
-            let awaits_first_attempt = self.fronts.contains_key(&last.age) && last.failures == 0;
+            let awaits_first_attempt =
+                self.ready_keys.contains_key(&last.age) && last.failures == 0;
             awaits_first_attempt || entries.len() > 1
         });
         if let Some(last) = entries.back_mut()
@@ -154,7 +155,7 @@ impl Queue {
         let age = self.next;
         self.next += 1;
         if entries.is_empty() {
-            self.fronts.insert(age, key);
+            self.ready_keys.insert(age, key);
         }
         entries.push_back(Entry {
             age,
@@ -171,7 +172,7 @@ impl Queue {
             return None;
         }
 
-        let due = self.fronts.iter().find(|(_, key)| {
+        let due = self.ready_keys.iter().find(|(_, key)| {
             self.front(key)
                 .is_some_and(|entry| entry.not_before <= now && !self.is_behind(key, entry))
         });
@@ -183,7 +184,7 @@ impl Queue {
             key,
         };
 
-        self.fronts.remove(&age);
+        self.ready_keys.remove(&age);
         self.running += 1;
         Some(job)
     }
@@ -194,8 +195,8 @@ impl Queue {
             return None;
         }
 
-        let fronts = self.fronts.values().filter_map(|key| self.front(key));
-        fronts
+        let ready_keys = self.ready_keys.values().filter_map(|key| self.front(key));
+        ready_keys
             .map(|entry| entry.not_before)
             .filter(|at| *at > now)
             .min()
@@ -218,7 +219,7 @@ impl Queue {
         let pause = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX).delay_after(entry.failures);
         entry.failures += 1;
         entry.not_before = now + pause;
-        self.fronts.insert(entry.age, key.to_owned());
+        self.ready_keys.insert(entry.age, key.to_owned());
         self.running -= 1;
         Completion::Retry(pause)
     }
@@ -238,7 +239,7 @@ impl Queue {
 
         match entries.front() {
             Some(next) => {
-                self.fronts.insert(next.age, key.to_owned());
+                self.ready_keys.insert(next.age, key.to_owned());
             }
             None => {
                 self.by_key.remove(key);

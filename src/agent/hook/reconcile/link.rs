@@ -52,7 +52,7 @@ pub(super) fn inherit(link: &Path) -> (Attributes, Option<ExtendedAttributes>) {
 fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes>)> {
     let directory = link.with_file_name(".").canonicalize()?;
     let target = resolve(&directory.join(fs::read_link(link)?))?;
-    let barriers = list_barriers(&target, &directory)?;
+    let barriers = list_private_ancestors(&target, &directory)?;
 
     if !target.is_file() {
         let mode = if barriers.is_empty() {
@@ -115,7 +115,7 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
 
 /// Lists the directories on the path to `target` that deny search permission to other users.
 /// Skips `directory` and its ancestors, because they protect the replacement file as well.
-fn list_barriers(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
+fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target
         .ancestors()

@@ -16,7 +16,7 @@ use crate::yaml::report::quoted;
 const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The factor by which `wait.min` is multiplied to derive a default for `wait.max`.
-const WAITS_MAX: u32 = 10;
+const WAIT_MAX_FACTOR: u32 = 10;
 
 /// The maximum number of keys per hook. Each key needs its own watch.
 pub(crate) const KEYS_MAX: usize = 16;
@@ -325,7 +325,7 @@ pub(super) fn wait(node: &Node) -> Result<Wait, Expected> {
 
     let default = Wait::default();
     let min = min.unwrap_or_else(|| default.min.min(max.unwrap_or(default.min)));
-    let max = max.unwrap_or_else(|| default.max.max(min.saturating_mul(WAITS_MAX)));
+    let max = max.unwrap_or_else(|| default.max.max(min.saturating_mul(WAIT_MAX_FACTOR)));
     require((min <= max).then_some(Wait { min, max }), WHAT, node)
 }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::Status;
 use super::timer::Timer;
 use crate::fleet::rollout::{
-    HookFacts, ListedBlocker, Obstacle, Phase, Request, RolloutStep, TurnNews, View,
+    HookFacts, ListedBlocker, Obstacle, Phase, QueueStatus, Request, RolloutStep, View,
 };
 
 /// The maximum wait for another host that should take its turn first. The wait is limited because
@@ -130,7 +130,7 @@ pub(crate) struct Machine {
     facts: HookFacts,
     /// The latest value of [`HookFacts::confirmed`] that was sent to the cluster.
     confirmed: u64,
-    news: Option<TurnNews>,
+    news: Option<QueueStatus>,
     seen: u64,
     /// The request that was sent and is awaiting its response.
     sent: Option<RolloutStep>,
@@ -383,7 +383,7 @@ impl Machine {
     }
 
     /// Returns whether the hook has never succeeded on this host, and the cluster (version 5 or later) lets it retry.
-    fn is_novice(&self) -> bool {
+    fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.news.is_some()
     }
 
@@ -409,7 +409,7 @@ impl Machine {
         // When retrying a hook that has never succeeded, allow a rollback if the previous attempt
         // did. `target.can_roll_back` is unreliable here, because the failed attempt may have
         // stopped a service that was working before.
-        let was_live = self.is_novice()
+        let was_live = self.may_retry_first_apply()
             && self
                 .progress
                 .unfinished()
@@ -525,7 +525,7 @@ impl Machine {
 
             // Keep the backoff if the hook has never succeeded on this host. Its failure may not halt the rollout, so it
             // would otherwise retry in a tight loop.
-            self.applying = if self.is_novice() {
+            self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),
                     ..self.applying

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::{Action, Machine, PRECEDENCE_MAX, Progress, REPORT_INTERVAL, Target, Timer};
 use crate::fleet::rollout::{
-    Condition, HookFacts, ListedBlocker, Obstacle, Phase, QueuePlace, REASON_MAX, Request,
-    Response, RolloutStep, TurnNews, Verdict, View,
+    Condition, HookFacts, ListedBlocker, Obstacle, Phase, QueuePlace, QueueStatus, REASON_MAX,
+    Request, Response, RolloutStep, Verdict, View,
 };
 
 /// The polling interval for a turn, used when no watch event would announce that the turn is
@@ -33,7 +33,7 @@ impl Machine {
     }
 
     /// Returns this host's last known queue status. `None` before the first response, and below cluster version 5.
-    pub(crate) fn news(&self) -> Option<&TurnNews> {
+    pub(crate) fn news(&self) -> Option<&QueueStatus> {
         self.news.as_ref()
     }
 
@@ -70,7 +70,7 @@ impl Machine {
     }
 
     /// Records a queue status from the watch, and resends the current request if the status has changed.
-    pub(crate) fn hear(&mut self, news: TurnNews, now: Instant) {
+    pub(crate) fn hear(&mut self, news: QueueStatus, now: Instant) {
         if self.note_news(Some(news)) {
             self.repeat(now);
         }
@@ -85,7 +85,7 @@ impl Machine {
     }
 
     /// Stores the queue status, and returns whether it differs from a previously known status.
-    fn note_news(&mut self, news: Option<TurnNews>) -> bool {
+    fn note_news(&mut self, news: Option<QueueStatus>) -> bool {
         let was_drained = self.is_drained();
         let old = std::mem::replace(&mut self.news, news);
         if was_drained && !self.is_drained() {
@@ -163,7 +163,8 @@ impl Machine {
         let unfinished = self.progress.unfinished();
         // When retrying a hook that has never succeeded, request a new turn instead of resuming the
         // old turn as `Unfinished`. Such a hook releases its turn when it fails.
-        let is_between_tries = self.is_novice() && matches!(self.progress, Progress::Failed { .. });
+        let is_between_tries =
+            self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
         let condition = if unfinished.map_or(target.is_new, |attempt| attempt.is_new) {
             Condition::New

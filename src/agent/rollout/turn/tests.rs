@@ -1,5 +1,5 @@
 use super::*;
-use crate::fleet::rollout::{TurnNews, TurnTerms};
+use crate::fleet::rollout::{QueueStatus, TurnTerms};
 
 const KEY: &str = "/services/web/a";
 
@@ -80,9 +80,9 @@ impl Host {
             terms.replaceable.push("services/web/a".into());
         }
 
-        let news = Some(TurnNews {
+        let news = Some(QueueStatus {
             terms: Some(terms),
-            ..TurnNews::default()
+            ..QueueStatus::default()
         });
         Response {
             news,

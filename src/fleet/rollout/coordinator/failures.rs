@@ -168,12 +168,12 @@ pub(super) fn count_failing_peers(
             .hosts
             .get(peer.host)
             .is_some_and(|record| record.absence.is_some());
-        let is_unproven_stranger =
+        let is_untrusted_outsider =
             peer.instance.is_unproven && state.participant(peer.host, group).is_none();
         let is_touched = state
             .hooks_of(peer.host)
             .any(|(_, participant)| may_have_harmed(participant, peer));
-        if is_absent || is_unproven_stranger || is_touched || fails_with_change(state, group, peer)
+        if is_absent || is_untrusted_outsider || is_touched || fails_with_change(state, group, peer)
         {
             continue;
         }
@@ -270,7 +270,7 @@ fn assign_blame(
             // service, which was working.
             Availability::Down => report.facts.was_failing != Some(false),
         };
-        let is_excused = was_down || misses_only_foreign_services(state, participant, report);
+        let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);
         if is_excused && Rule::DownHostsFirst.applies() {
             return Blame::Host(SetAside::WasDown);
         }
@@ -315,7 +315,7 @@ fn assign_blame(
 }
 
 /// Returns whether the turn failed only because it waited for services that another hook on the same host has broken.
-fn misses_only_foreign_services(
+fn fails_only_from_other_hooks(
     state: &FleetState,
     participant: &Participant,
     report: &FailureReport<'_>,

@@ -50,7 +50,7 @@ impl Rollout {
             return Some(to_obstacle(halt));
         }
 
-        let wider = self.find_wider_hook(host, hook, wanted)?;
+        let wider = self.find_recursive_mismatch(host, hook, wanted)?;
         Some(Obstacle::Recursive {
             host: wider.to_owned(),
         })
@@ -106,7 +106,7 @@ impl Rollout {
             return;
         };
 
-        let is_comparable = self.find_wider_hook(host, hook, view).is_none()
+        let is_comparable = self.find_recursive_mismatch(host, hook, view).is_none()
             && !self.has_other_keys(&halt, host, hook);
         if is_comparable {
             halt.note_version(view);
@@ -127,7 +127,9 @@ impl Rollout {
                 earlier.suspect_files.clone()
             }
             _ if failed.is_some_and(Participant::has_edited_file) => self.list_edited_files(host),
-            _ if hook.is_new && !self.has_passed_anywhere(&hook) => self.list_first_files(host),
+            _ if hook.is_new && !self.has_passed_anywhere(&hook) => {
+                self.list_untried_new_files(host)
+            }
             Some(_) | None => Vec::new(),
         };
 
@@ -259,7 +261,7 @@ impl Rollout {
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
-            self.hand_halt_over(&halt);
+            self.end_or_transfer_halt(&halt);
         }
     }
 
@@ -275,7 +277,7 @@ impl Rollout {
 
     /// Ends the halt `refuted`, because the host that caused it has since succeeded. If another
     /// host has failed with the same values, the rollout stays halted for that failure instead.
-    fn hand_halt_over(&mut self, refuted: &Halt) {
+    fn end_or_transfer_halt(&mut self, refuted: &Halt) {
         let successor = self.others(&refuted.host).find_map(|(host, other)| {
             let failure = other.state.failure()?;
             if !other.has_failed_with(&refuted.view)
@@ -348,7 +350,7 @@ impl Rollout {
     /// Detects a mismatch of the `recursive` setting. If `hook` is not recursive, returns another
     /// host whose hook is recursive. Returns `None` if any recursive host sees the same keys as
     /// `view`.
-    fn find_wider_hook<'a>(
+    fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
         hook: &HookSettings,
@@ -373,7 +375,7 @@ impl Rollout {
 
     /// Lists the file digests of untried new hooks, except on the host `except`. A new hook counts
     /// if it is waiting for a turn, has not failed, and its file has not succeeded on any host.
-    fn list_first_files(&self, except: &str) -> Vec<String> {
+    fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other
                 .request

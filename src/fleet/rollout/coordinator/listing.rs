@@ -38,7 +38,7 @@ impl FleetState {
             }),
             taken_over: taken_over.map(|(key, _)| key.clone()).collect(),
             needs_followers: self.list_keys_to_confirm(host),
-            has_rule: true,
+            has_shared_queue: true,
         }
     }
 
@@ -96,7 +96,7 @@ impl Queue<'_> {
                     cause,
                 })
                 .collect(),
-            has_rule: true,
+            has_shared_queue: true,
             has_coordinator: true,
             ..Overview::default()
         };

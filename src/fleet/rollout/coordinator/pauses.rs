@@ -55,13 +55,13 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
                     .collect();
-                let is_standing = |other: &&KeyChange| {
+                let is_in_effect = |other: &&KeyChange| {
                     other.undoes.is_none()
                         && between.iter().all(|later| later.undoes != Some(other.id))
                 };
 
                 PausedUndo {
-                    applied_after: between.iter().find(is_standing).unwrap_or(&undone).since,
+                    applied_after: between.iter().find(is_in_effect).unwrap_or(&undone).since,
                     since: change.since,
                 }
             });

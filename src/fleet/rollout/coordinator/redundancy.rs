@@ -104,8 +104,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             };
 
             if instance.redundancy == Redundancy::Alone
-                && has_given_way(evidence, member, &members)
-                && !owes_return(&before, member)
+                && has_failed_over(evidence, member, &members)
+                && !must_return(&before, member)
             {
                 instance.health = Health::TakenOver;
             }
@@ -230,7 +230,7 @@ fn rate_overlap(
 }
 
 /// Returns whether an instance is out of service while another host announces that service.
-fn has_given_way(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member<'_>]) -> bool {
+fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member<'_>]) -> bool {
     let health = member.instance.health;
     if matches!(health, Health::Failed | Health::Silent | Health::Withdrawn) {
         return has_peer(member, members, Health::is_announced);
@@ -247,7 +247,7 @@ fn has_given_way(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member
 
 /// Returns whether the instance must come back after the turn or drain that took it down. This
 /// holds if another instance was already announced beforehand, so that no failover has happened.
-fn owes_return(state: &FleetState, member: &Member<'_>) -> bool {
+fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts
         .get(member.host)

@@ -23,7 +23,7 @@ impl Records {
     /// Lists the same with the hosts that are out, and what each waiter waits for.
     pub(crate) fn overview_with(&self, queue: &TurnQueue<'_>) -> Overview {
         let mut overview = self.overview();
-        overview.has_rule = true;
+        overview.has_shared_queue = true;
         let out = queue
             .outages
             .iter()
@@ -75,7 +75,7 @@ impl Records {
                 .filter(is_running)
                 .map(name)
                 .collect(),
-            has_rule: false,
+            has_shared_queue: false,
             taken_over: Vec::new(),
             needs_followers: Vec::new(),
         }

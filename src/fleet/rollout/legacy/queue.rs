@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{QueueTicket, Rank, Records, Registration, Rollout};
 use crate::fleet::rollout::instances::{ListAnnounced, ServicePattern};
-use crate::fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase, QueuePlace, TurnNews};
+use crate::fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase, QueuePlace, QueueStatus};
 
 /// The number of later waiters that may pass a blocked one. With none, a hook of the whole fleet would slow down all others.
 pub(super) const OVERTAKEN_MAX: u8 = 8;
@@ -111,10 +111,10 @@ impl<'a> TurnQueue<'a> {
     }
 
     /// Returns the news for a hook, or for a reboot.
-    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
+    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         let rollout = group.and_then(|group| self.records.rollouts.get(group));
         let hook = rollout.and_then(|rollout| Some((rollout, rollout.hosts.get(host)?)));
-        TurnNews {
+        QueueStatus {
             revision: self.records.revision,
             probe: hook.map_or(0, |(rollout, _)| rollout.probe),
             is_drained: self.records.has_drain(host, Cause::Operator),

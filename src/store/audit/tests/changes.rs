@@ -19,7 +19,7 @@ fn to_wanted(api: Api, file: &str, prefix: &str, value: &str) -> WantedKeys {
 impl Site {
     /// Applies a secret value that is to be undone if it fails. Returns the ID of the change.
     fn apply_with_options(&mut self, value: &str) -> Result<u64, ChangeRefusal> {
-        let applied = self.order(HistoryOrder::Apply(ApplyRequest {
+        let applied = self.order(HistoryOperation::Apply(ApplyRequest {
             wanted: to_wanted(self.api, "site.yaml", "/s", value),
             undo_on_failure: true,
             secret: true,

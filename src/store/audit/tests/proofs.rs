@@ -47,7 +47,7 @@ impl Site {
         let command = HistoryCommand {
             token: [self.sent.len() as u64, 2],
             caller,
-            order: HistoryOrder::Apply(ApplyRequest {
+            order: HistoryOperation::Apply(ApplyRequest {
                 wanted,
                 undo_on_failure: true,
                 ..ApplyRequest::default()
@@ -171,7 +171,7 @@ fn a_proof_outlasts_its_record_a_restore_and_the_tracking_but_not_its_value() {
         site.remove_all("/s/large");
         assert_eq!(site.undo(change), Err(ChangeRefusal::Unknown(change)));
 
-        site.order(HistoryOrder::Untrack(site.prefix("/s")))
+        site.order(HistoryOperation::Untrack(site.prefix("/s")))
             .expect("untracked");
         site.store.skip_indices();
         site.reopen();

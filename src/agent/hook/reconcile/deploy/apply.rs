@@ -290,7 +290,7 @@ impl Attempt {
         }
 
         if is_missing {
-            self.protect_foreign(&changed).await?;
+            self.refuse_unmanaged_overwrite(&changed).await?;
         }
         self.check_each(&new).await?;
 
@@ -451,7 +451,7 @@ impl Attempt {
     /// Guards against a hook that finds no keys because it uses the wrong API (v2 or v3). If the
     /// keys may exist in the other keyspace, refuses to overwrite a non-empty file that the hook
     /// did not write.
-    async fn protect_foreign(&self, changed: &[&Path]) -> Result<(), ApplyError> {
+    async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
                 && dest.metadata().is_ok_and(|found| found.len() > 0)

@@ -4,8 +4,8 @@ use crate::fleet::rollout::coordinator::{Coordinator, Observations, Queue};
 use crate::fleet::rollout::legacy::{Rank, Records, TurnQueue};
 use crate::fleet::rollout::state::{FleetState, Priority, RecordTable, Rollout};
 use crate::fleet::rollout::{
-    ChangeOutcome, FleetRequest, Group, ListAnnounced, Overview, OwnRecords, Refusal, Response,
-    TurnNews, Verdict,
+    ChangeOutcome, FleetRequest, Group, ListAnnounced, Overview, OwnRecords, QueueStatus, Refusal,
+    Response, Verdict,
 };
 
 /// The replicated records.
@@ -216,7 +216,7 @@ impl Replica {
 
 impl MemberView<'_> {
     /// Returns the status of a hook, which cluster version 4 does not have.
-    pub(super) fn news(&self, host: &str, group: &Group) -> Option<TurnNews> {
+    pub(super) fn news(&self, host: &str, group: &Group) -> Option<QueueStatus> {
         match self {
             Self::Version4(_) => None,
             Self::Version5(_, queue) => Some(queue.news(host, Some(group))),
@@ -224,7 +224,7 @@ impl MemberView<'_> {
                 let last_good = state
                     .participant(host, group)
                     .and_then(|participant| state.rollouts.get(group)?.find_last_good(participant));
-                Some(TurnNews {
+                Some(QueueStatus {
                     last_good: last_good.cloned(),
                     proven: state
                         .rollouts

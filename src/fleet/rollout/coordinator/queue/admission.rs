@@ -58,7 +58,7 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
         return queue.refuse(id, &Blocker::NewLeader);
     }
 
-    for ((host, group), is_ready) in queue.list_passed(id) {
+    for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
             // The requester timed out waiting for the hosts ahead of it. Drop this earlier request,
             // because its host was free to begin but did not.
@@ -206,7 +206,7 @@ impl<'a> Queue<'a> {
 
     /// Lists the earlier requests that granting `id` would overtake, each with whether it is ready to begin.
     /// A blocked request is listed only if it is the first in its rollout.
-    fn list_passed(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
+    fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters
             .iter()

@@ -26,7 +26,7 @@ use self::safety::Safety;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{Availability, FleetState, Participant, Priority};
 use crate::fleet::rollout::{
-    Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, TurnNews, TurnTerms,
+    Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
 };
 
 /// The number of times that a blocked request may be overtaken before later requests must wait for it.
@@ -90,11 +90,11 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns the queue status of the host's hook in `group`, or of its reboot if `group` is `None`.
-    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> TurnNews {
+    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         let rollout = group.and_then(|group| self.state.rollouts.get(group));
         let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
 
-        TurnNews {
+        QueueStatus {
             revision: self.state.revision,
             probe: hook.map_or(0, |(rollout, _)| rollout.probe),
             is_drained: self.state.has_drain(host, Cause::Operator),

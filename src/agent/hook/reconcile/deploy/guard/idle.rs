@@ -9,7 +9,7 @@ use super::Guard;
 use crate::agent::hook::sleep_until;
 use crate::agent::services::list_reported;
 use crate::client::report::read_own_report;
-use crate::fleet::rollout::{Gap, TurnNews};
+use crate::fleet::rollout::{Gap, QueueStatus};
 
 /// The timeout of an idle watch. It exceeds the 10 minutes after which a member responds anyway.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
@@ -23,13 +23,13 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// The reason why a wait has ended.
 enum Wakeup {
     Due,
-    News(Box<TurnNews>),
+    News(Box<QueueStatus>),
     Failed,
 }
 
 impl Guard {
     /// Waits for the deadline or for a turn update, and passes an update to the state machine. Cancel safe.
-    pub(super) async fn wait_for_news(&mut self, until: Option<Instant>) {
+    pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>) {
         let services = self.turn.reported_services.take();
         let wakeup = match services {
             Some(services) if self.is_idle_until(until) => tokio::select! {
@@ -69,7 +69,7 @@ impl Guard {
         };
 
         // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
-        let known = TurnNews {
+        let known = QueueStatus {
             proven: None,
             ..known.clone()
         };

@@ -176,8 +176,8 @@ impl Guard {
             if asks_for_turn {
                 if self.is_stale(&feed.borrow()) {
                     action = Action::Wait(Some(Instant::now() + STALE_PAUSE));
-                } else if self.needs_survey() && *stage.borrow() < Stage::Stopping {
-                    Box::pin(self.survey()).await;
+                } else if self.needs_liveness_probe() && *stage.borrow() < Stage::Stopping {
+                    Box::pin(self.probe_liveness()).await;
                     continue;
                 }
             }
@@ -212,7 +212,7 @@ impl Guard {
                 Action::Wait(until) if !is_ending => tokio::select! {
                     () = sleep_until(verify_due) => {}
                     () = tokio::time::sleep(STRANDED_PAUSE), if may_be_stranded => {}
-                    () = self.wait_for_news(until) => {}
+                    () = self.wait_for_queue_status(until) => {}
                     Ok(()) = targets.changed() => targets.mark_changed(),
                     Ok(()) = feed.changed(), if self.prepared.is_none() => {}
                     Ok(()) = stage.changed() => {}

@@ -26,7 +26,7 @@ impl Guard {
             && !self.attempt.record.is_command_pending
             && self.attempt.plan.signature_of_files().contains(&None)
         {
-            if let Err(error) = self.revive().await {
+            if let Err(error) = self.recover_lost_files().await {
                 self.print(&format!("warning: {error}"));
             }
             self.is_unchecked = false;
@@ -37,7 +37,7 @@ impl Guard {
 
     /// Restores lost files, such as files in `/run` after a reboot. If the service is down, runs the command immediately.
     /// Otherwise the command waits for a rollout turn.
-    async fn revive(&mut self) -> Result<(), ApplyError> {
+    async fn recover_lost_files(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {
                 self.attempt.rewrite(prepared).await?

@@ -22,7 +22,7 @@ use crate::agent::services::{
 };
 use crate::client::Fault;
 use crate::fleet::report::StepFailure;
-use crate::fleet::rollout::{HookFacts, Obstacle, Request, RolloutStep, TurnNews};
+use crate::fleet::rollout::{HookFacts, Obstacle, QueueStatus, Request, RolloutStep};
 
 /// The shorter timeout for urgent rollout requests, which delay a rollback while they are pending.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -38,7 +38,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
 /// The time after which a service that was found down is probed again.
-const SURVEY_LIFETIME: Duration = Duration::from_secs(2);
+const LIVENESS_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The state of the service before the hook's first successful run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,7 @@ pub(super) enum ServiceLiveness {
 pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
     pub(super) liveness: ServiceLiveness,
-    surveyed_at: Option<Instant>,
+    liveness_probed_at: Option<Instant>,
     /// The services that were listed in the latest `Applied` step.
     pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
@@ -110,8 +110,8 @@ impl Guard {
 
     /// Returns the parameters for a rollback, which skips the `healthy-for` period.
     pub(super) fn to_terms(&self) -> TrialTerms {
-        let has_rule = self.machine.news().is_some();
-        let present = if has_rule || self.registration.is_none() {
+        let has_shared_queue = self.machine.news().is_some();
+        let present = if has_shared_queue || self.registration.is_none() {
             self.turn.deferred.as_ref().or(self.prepared.as_ref())
         } else {
             None
@@ -129,7 +129,7 @@ impl Guard {
             skips_verify: self.find_verify_failure().is_some(),
             confirmation: None,
             hold: Duration::ZERO,
-            is_exclusive: has_rule,
+            is_exclusive: has_shared_queue,
             renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),
         }
     }
@@ -228,23 +228,23 @@ impl Guard {
 
     /// Returns whether the hook must check if its service is running before it requests a turn.
     /// This applies only until the hook's first success.
-    pub(super) fn needs_survey(&self) -> bool {
+    pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
             && self.turn.liveness == ServiceLiveness::Down
             && self
                 .turn
-                .surveyed_at
-                .is_none_or(|at| at.elapsed() > SURVEY_LIFETIME)
+                .liveness_probed_at
+                .is_none_or(|at| at.elapsed() > LIVENESS_PROBE_INTERVAL)
     }
 
     /// Probes whether the service is running. Skips the probe below cluster version 5, where a first run never needs a turn.
-    pub(super) async fn survey(&mut self) {
+    pub(super) async fn probe_liveness(&mut self) {
         let attempt = &self.attempt;
-        let has_rule = self.machine.news().is_some()
-            || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(records)) if !records.has_rule);
+        let has_shared_queue = self.machine.news().is_some()
+            || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(records)) if !records.has_shared_queue);
 
-        if has_rule {
+        if has_shared_queue {
             let passes = attempt.probe_service().await;
             if passes == Some(true) || self.has_announced_service().await {
                 self.turn.liveness = ServiceLiveness::Live;
@@ -257,18 +257,18 @@ impl Guard {
             self.observe().await;
         }
 
-        self.turn.surveyed_at = Some(Instant::now());
+        self.turn.liveness_probed_at = Some(Instant::now());
     }
 
     /// Waits for a turn update, and returns `None` if the watch fails. Never returns below cluster version 5.
-    pub(super) async fn watch_turn(&self) -> Option<TurnNews> {
+    pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {
             return std::future::pending().await;
         };
 
         // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
-        let known = &TurnNews {
+        let known = &QueueStatus {
             proven: None,
             ..known.clone()
         };

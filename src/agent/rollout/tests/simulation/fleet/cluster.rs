@@ -70,7 +70,7 @@ impl Fleet {
 
     /// Wakes the hooks whose news differ, and returns the news for one that has sent a step. As at a member, a waiter
     /// hears only later that another goes first.
-    pub(super) fn serve_watches(&mut self, sender: Option<usize>) -> Option<TurnNews> {
+    pub(super) fn serve_watches(&mut self, sender: Option<usize>) -> Option<QueueStatus> {
         let (announced, now) = (|_: &str| self.list_announced(), self.instant());
         let queue = TurnQueue::new(&self.records, &announced);
         let read = |hook: &FleetHook| {

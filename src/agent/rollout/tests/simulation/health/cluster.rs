@@ -11,7 +11,7 @@ use crate::fleet::rollout::coordinator::{
 };
 use crate::fleet::rollout::state::FollowerName;
 use crate::fleet::rollout::{
-    Cause, Change, FleetRequest, Overview, OwnRecords, Refusal, TurnNews, Verdict,
+    Cause, Change, FleetRequest, Overview, OwnRecords, QueueStatus, Refusal, Verdict,
 };
 
 /// The time between two ticks while no key and no report changes. The real leader ticks more often.
@@ -26,7 +26,7 @@ pub(super) struct Cluster {
     /// The records of each host, as any member lists them.
     pub(super) own_records: Vec<OwnRecords>,
     /// The status of each hook. It is empty if it must be computed again.
-    news: Vec<Option<TurnNews>>,
+    news: Vec<Option<QueueStatus>>,
     pub(super) network: Vec<Message>,
     in_flight: Option<(Proposal, Option<Message>)>,
     next_tick: Millis,
@@ -181,7 +181,7 @@ impl World {
         self.cluster.news.clear();
     }
 
-    pub(super) fn read_news(&mut self, hook: usize) -> Option<TurnNews> {
+    pub(super) fn read_news(&mut self, hook: usize) -> Option<QueueStatus> {
         if self.cluster.news.is_empty() {
             let list_keys = |directory: &str| self.list_keys(directory);
             let member = self.cluster.replica.view(&list_keys);

@@ -1,4 +1,5 @@
 """Members as real processes, and the damage that is done to them."""
+import contextlib
 import ctypes
 import os
 import shutil
@@ -6,12 +7,15 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
+from types import SimpleNamespace
 
 sys.path.append(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 from fixture import processes
 from fixture.gateway import NoAnswer
 from fixture.member_process import MemberProcess, read_store_hashes
 from fixture.ports import free_ports
+from fixture.worker import Worker
 
 TIMEOUT = 30
 
@@ -32,6 +36,7 @@ class Member(MemberProcess):
         self.cluster, self.programs = cluster, cluster.programs
         self.directory = f"{cluster.folder}/{self.name}"
         self.log = f"{self.directory}.log"
+        self.client_url = f"http://127.0.0.1:{self.client_port}"
         self.peers = []
 
     def start(self, before=()):
@@ -106,6 +111,15 @@ class Cluster:
     def __exit__(self, *_):
         for member in self.members:
             member.kill()
+
+    @contextlib.contextmanager
+    def run_worker(self):
+        """Yield a worker that begins at the leader, which most faults hit first."""
+        folder = Path(self.folder)
+        program = Path(self.programs, "etcd").absolute()
+        with processes.Processes(folder) as started:
+            cluster = SimpleNamespace(members=self.members, program=program, folder=folder, processes=started)
+            yield Worker(cluster, self.leader())
 
     def leader(self):
         return wait_for(

@@ -44,7 +44,7 @@ class History:
 
 
 class Client(threading.Thread):
-    """Sends one request after the other, each to a random member."""
+    """Sends one request after the other, each to a random member or the worker."""
 
     def __init__(self, load, number):
         super().__init__(daemon=True)
@@ -55,7 +55,7 @@ class Client(threading.Thread):
     def run(self):
         kinds = [self.put] * 4 + [self.read] * 5 + [self.append, self.append, self.increment, self.transaction, self.expiring]
         while not self.load.stopping.is_set():
-            member = self.random.choice(self.load.members)
+            member = self.random.choice(self.load.hosts)
             if not self.random.choice(kinds)(member):
                 self.load.stopping.wait(0.02)
         for connection in self.connections.values():
@@ -91,7 +91,7 @@ class Client(threading.Thread):
             answer = self.request(member, method, path, form, headers)
             if answer and answer[0] < 500:
                 break
-            member = self.random.choice(self.load.members)
+            member = self.random.choice(self.load.hosts)
         if answer and answer[0] in (200, 201):
             body = answer[2]
             nodes = [item["node"] for item in body["results"]] if "results" in body else [body["node"]]
@@ -159,17 +159,18 @@ class Client(threading.Thread):
 
 
 class Watcher(threading.Thread):
-    """Follows all changes below the root through any member, and continues at the next index after a lost connection."""
+    """Follows all changes below the root through any of `hosts`, and continues at the next index after a lost connection."""
 
-    def __init__(self, load, number):
+    def __init__(self, load, number, hosts):
         super().__init__(daemon=True)
+        self.hosts = hosts
         self.load, self.name, self.index = load, f"w{number}", 0
         self.random = random.Random(f"{load.seed} watcher {number}")
 
     def run(self):
         while not self.load.watched.is_set():
             try:
-                self.follow(self.random.choice(self.load.members))
+                self.follow(self.random.choice(self.hosts))
             except (OSError, HTTPException, ValueError):
                 self.load.watched.wait(0.05)
 
@@ -206,11 +207,13 @@ class Watcher(threading.Thread):
 class Load:
     """Clients and watchers, for as long as the `with` statement."""
 
-    def __init__(self, members, history, seed, clients, watchers=2):
+    def __init__(self, members, worker, history, seed, clients, watchers=2):
         self.members, self.history, self.seed = list(members), history, seed
+        self.hosts = [*members, worker]
         self.stopping, self.watched = threading.Event(), threading.Event()
         self.clients = [Client(self, number) for number in range(clients)]
-        self.watchers = [Watcher(self, number) for number in range(watchers)]
+        self.watchers = [Watcher(self, number, self.members) for number in range(watchers)]
+        self.watchers.append(Watcher(self, watchers, [worker]))
 
     def __enter__(self):
         for thread in self.watchers + self.clients:

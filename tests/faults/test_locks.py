@@ -19,8 +19,10 @@ from fixture.worker import Worker
 # The ids of the leases. The holder comes first, then the client that retries, then the one behind it.
 HOLDER, RETRIER, NEXT = 1, 2, 3
 RACES, RACES_PER_PAUSE = 500, 10
+RACES_THROUGH_WORKERS = 50
 
 each_kind = pytest.mark.parametrize("kind", ["lock", "election"])
+each_route = pytest.mark.parametrize("route", ["direct", "worker"])
 
 
 @dataclass
@@ -98,25 +100,50 @@ def settle(member, kind):
     probe.release(member, held)
 
 
+class MemberBehindWorker:
+    """A member whose clients use a worker. Faults still hit the member's process."""
+
+    def __init__(self, member):
+        self.process = member.process
+        # With this option, a call waits 50 s for a paused member.
+        worker = Worker(member.cluster, member, NO_ELECTIONS)
+        self.gateway = worker.gateway
+        self.request = worker.request
+
+
 @pytest.fixture
-def start(start_cluster):
+def route():
+    """The way from clients to the members of `start`, unless a test has this parameter."""
+    return "direct"
+
+
+@pytest.fixture
+def start(start_cluster, route, pytestconfig):
     """A function that starts three members with the leases, and returns the leader and the followers."""
+    if route == "worker" and pytestconfig.getoption("against_upstream"):
+        pytest.skip("etcd has no workers")
 
     def start(**options):
         cluster = start_cluster(**options)
         leader = cluster.leader()
         for lease in (HOLDER, RETRIER, NEXT):
             leader.gateway.call("lease/grant", {"ID": lease, "TTL": 3600})
-        return leader, *(member for member in cluster.members if member is not leader)
+
+        members = [leader, *(member for member in cluster.members if member is not leader)]
+        if route == "worker":
+            return [MemberBehindWorker(member) for member in members]
+        return members
 
     return start
 
 
 @each_kind
-def test_an_abandoned_call_races_with_its_retry(kind, start, pytestconfig):
+@each_route
+def test_an_abandoned_call_races_with_its_retry(kind, route, start, pytestconfig):
     leader, follower, _ = start()
     choose, faults = random.Random(pytestconfig.getoption("seed")), []
-    for first in range(0, RACES, RACES_PER_PAUSE):
+    races = RACES_THROUGH_WORKERS if route == "worker" else RACES
+    for first in range(0, races, RACES_PER_PAUSE):
         queues = [Queue(kind, f"race{first + number}") for number in range(RACES_PER_PAUSE)]
         held = [queue.acquire(leader, HOLDER) for queue in queues]
         with paused(follower):
@@ -141,6 +168,7 @@ def test_an_abandoned_call_races_with_its_retry(kind, start, pytestconfig):
 
 
 @each_kind
+@each_route
 def test_an_abandoned_call_keeps_the_key_of_another_call(kind, start):
     leader, follower, _ = start()
     for name, waits_at, leaves_at in (("late", leader, follower), ("early", follower, leader)):
@@ -173,6 +201,7 @@ def test_an_abandoned_call_keeps_the_key_of_another_call(kind, start):
 
 
 @each_kind
+@each_route
 def test_abandoned_calls_leave_no_key(kind, start):
     leader, follower, other = start()
     for number, (members, is_held) in enumerate(itertools.product(([0], [0, 0], [0, 1], [0, 1, 0]), (False, True))):
@@ -216,6 +245,7 @@ def test_a_call_that_is_abandoned_at_a_worker_leaves_no_key(kind, start):
         queue.wait_for(leader, [HOLDER])
 
 
+@each_route
 def test_a_member_that_stops_withdraws_its_calls(start):
     leader, follower, _ = start()
     queue = Queue("lock", "stopped")
@@ -227,6 +257,7 @@ def test_a_member_that_stops_withdraws_its_calls(start):
     queue.wait_for(leader, [HOLDER])
 
 
+@each_route
 def test_a_delayed_campaign_keeps_the_proclaimed_value(start):
     leader, follower, _ = start()
     queue = Queue("election", "delayed")
@@ -240,6 +271,7 @@ def test_a_delayed_campaign_keeps_the_proclaimed_value(start):
     assert queue.read(leader)[RETRIER]["value"] == encode("new")
 
 
+@each_route
 def test_a_write_that_commits_after_its_timeout_is_undone(start):
     leader, *followers = start(election_ms=1000)
     queue = Queue("lock", "late")
@@ -253,6 +285,7 @@ def test_a_write_that_commits_after_its_timeout_is_undone(start):
     assert events == ["PUT", "DELETE"]
 
 
+@each_route
 def test_a_call_at_a_silent_member_does_not_block_the_lock_for_good(start):
     """The others cannot tell whether its member has died with it."""
     leader, follower, _ = start()
@@ -279,6 +312,30 @@ def test_a_call_at_a_silent_member_does_not_block_the_lock_for_good(start):
     assert list(foreign.read(leader)) == [RETRIER]
     queue.wait_for(leader, [NEXT, RETRIER])
     assert queue.release(leader, granted) <= get_revision(get_response(silent))
+
+
+@each_kind
+def test_a_call_that_is_repeated_after_a_failover_keeps_its_place(kind, start):
+    leader, follower, _ = start()
+    worker = Worker(leader.cluster, follower)
+    queue = Queue(kind, "failover")
+    held = queue.acquire(leader, HOLDER)
+    interrupted = queue.enter(worker, RETRIER)
+    behind = queue.enter(leader, NEXT)
+
+    silent_member = worker.find_member()
+    with paused(silent_member):
+        with pytest.raises(Refused) as ended:
+            get_response(interrupted)
+        assert ended.value.code == UNAVAILABLE
+
+        repeated = queue.enter(worker, RETRIER, version=2)
+        queue.release(leader, held)
+        granted = get_response(repeated)
+
+    settle(silent_member, kind)
+    assert list(queue.read(leader)) == [RETRIER, NEXT]
+    assert queue.release(worker, granted) <= get_revision(get_response(behind))
 
 
 @each_kind

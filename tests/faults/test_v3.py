@@ -37,6 +37,13 @@ def load(cluster, folder, pytestconfig):
         (folder / "history").write_text(repr(load.history).replace("), ", "),\n"))
 
 
+def list_routes(load, member):
+    """Return the member and a new worker that uses it, because those of the load may have failed over."""
+    if not load.workers:
+        return [member]
+    return [member, Worker(member.cluster, member)]
+
+
 def watch_until(load, member, first, last):
     """Watch from `first` until an event of `last` or a cancellation, and return the record."""
     with load.watch(member, "/", first) as (watch, receive):
@@ -75,6 +82,7 @@ def test_kills(cluster, load):
 def test_paused_leader(cluster, load):
     """Calls wait in the sockets of a leader that wakes up after its successor has let a lease expire."""
     old = cluster.leader()
+    hosts = list_routes(load, old)
     lease = load.retry(lambda: load.renew(old), "a grant succeeds").lease
     load.write(old, {"/leases/paused": load.create_value()}, lease=lease)
     with ThreadPoolExecutor() as pool:
@@ -82,7 +90,8 @@ def test_paused_leader(cluster, load):
         try:
             new = cluster.leader(without=old)
             wait_for(lambda: (read := load.read(new, "/leases/paused")).end and not read.keys, "the lease expires")
-            calls = [pool.submit(load.renew, old, lease, timeout=TIMEOUT), pool.submit(load.read, old, "/", TIMEOUT)]
+            calls = [pool.submit(load.renew, host, lease, timeout=TIMEOUT) for host in hosts]
+            calls += [pool.submit(load.read, host, "/", TIMEOUT) for host in hosts]
             load.advance(10)
         finally:
             old.process.send_signal(signal.SIGCONT)
@@ -96,13 +105,16 @@ def test_isolated_leader(cluster, load):
     for _ in range(2):
         lease = load.retry(lambda: load.renew(load.pick(), ttl=5), "a grant succeeds").lease
         old = cluster.leader()
+        hosts = list_routes(load, old)
         load.renew(old, lease)
-        with load.isolate(old), ThreadPoolExecutor() as pool:
-            calls = [
-                pool.submit(load.renew, old, lease),
-                pool.submit(load.read, old, "/"),
-                pool.submit(load.write, old, {"/isolated": load.create_value()}),
-            ]
+        with load.isolate(old), ThreadPoolExecutor(3 * len(hosts)) as pool:
+            calls = []
+            for host in hosts:
+                calls += [
+                    pool.submit(load.renew, host, lease),
+                    pool.submit(load.read, host, "/"),
+                    pool.submit(load.write, host, {"/isolated": load.create_value()}),
+                ]
             new = cluster.leader(without=old)
             load.advance(10)
             load.compact(new)
@@ -184,7 +196,7 @@ def test_deletion_at_the_compacted_revision(cluster, load):
     restarted.kill()
     restarted.start()
     cluster.wait_until_serving()
-    for member in cluster.members:
+    for member in [*cluster.members, *load.workers]:
         watch_until(load, member, deleted, last)
         assert watch_until(load, member, deleted - 1, last).messages[-1].compacted == deleted
     load.verify()
@@ -198,7 +210,7 @@ def test_progress_while_catching_up(cluster, load):
         load.write(load.pick(), {f"/bulk/{number}": value for number in range(100)}, timeout=TIMEOUT)
     last = load.mark(cluster.leader())
     cluster.wait_until_serving()
-    for member in cluster.members:
+    for member in [*cluster.members, *load.workers]:
         with load.watch(member, "/", first, progress_requests=20) as (watch, receive):
             while not receive().progress:
                 pass

@@ -167,6 +167,7 @@ impl Store {
 
     fn describe_command(&self, command: &Command) -> Option<AdminAction> {
         let locate = |member: &Member| format!("{} at {}", member.name, member.peer_url);
+
         let (action, subject) = match command {
             Command::ChangeAccess(change) => describe_access_change(change),
             Command::PutMember(member) => match self.member(member.id) {
@@ -200,6 +201,7 @@ impl Store {
             | Command::SetWallClock { .. }
             | Command::SetAlarm(_) => return None,
         };
+
         Some(AdminAction::new(action, subject.trim_end()))
     }
 

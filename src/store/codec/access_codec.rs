@@ -24,6 +24,7 @@ pub(crate) fn put_change(out: &mut Vec<u8>, change: &Change) {
     match change {
         Change::Enable => out.push(kind::ENABLE),
         Change::Disable => out.push(kind::DISABLE),
+
         Change::CreateUser {
             name,
             password,
@@ -48,6 +49,7 @@ pub(crate) fn put_change(out: &mut Vec<u8>, change: &Change) {
             put_texts(out, revoke);
         }
         Change::RemoveUser(name) => put_named(out, kind::REMOVE_USER, name),
+
         Change::CreateRole { name, permissions } => {
             put_named(out, kind::CREATE_ROLE, name);
             put_permissions(out, permissions);

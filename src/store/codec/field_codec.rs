@@ -58,7 +58,8 @@ pub(crate) fn ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, Malformed
     if !reader.flag()? {
         return Ok(None);
     }
-    let (seconds, nanos) = (reader.number()?, reader.number()?);
+    let seconds = reader.number()?;
+    let nanos = reader.number()?;
     match u32::try_from(nanos) {
         Ok(nanos) if nanos < 1_000_000_000 => Ok(Some(Duration::new(seconds, nanos))),
         Ok(_) | Err(_) => Err(Malformed("too many nanoseconds")),

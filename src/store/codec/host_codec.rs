@@ -34,6 +34,7 @@ mod kind {
 pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
     let mut body = vec![CHANGE_HOSTS];
     let out = &mut body;
+
     match change {
         HostChange::Secure(roles) => {
             out.push(kind::SECURE);
@@ -49,9 +50,11 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
             replaces,
             terms,
         } => {
-            let tag = terms
-                .as_ref()
-                .map_or(kind::ENROL, |_| kind::ENROL_WITH_TERMS);
+            let tag = if terms.is_some() {
+                kind::ENROL_WITH_TERMS
+            } else {
+                kind::ENROL
+            };
             put_named(out, tag, name);
             put_enrolment(out, enrolment);
             out.push(replaces.is_some().into());
@@ -91,6 +94,7 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
             put_used_token(out, *id, token);
         }
     }
+
     body.into()
 }
 
@@ -99,6 +103,7 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
 pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;
+
     let change = match reader.byte()? {
         kind::SECURE => {
             let mut roles = BTreeMap::new();
@@ -111,9 +116,11 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
             name: text(reader)?,
             enrolment: enrolment(reader)?,
             replaces: optional(reader, key)?,
-            terms: (tag == kind::ENROL_WITH_TERMS)
-                .then(|| terms(reader))
-                .transpose()?,
+            terms: if tag == kind::ENROL_WITH_TERMS {
+                Some(terms(reader)?)
+            } else {
+                None
+            },
         },
         kind::CONFIRM => HostChange::Confirm(key(reader)?, ids(reader)?),
         kind::REVOKE => HostChange::Revoke(text(reader)?),
@@ -127,11 +134,13 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
             HostChange::RecordCertificate(key(reader)?, public_key(reader)?, ids(reader)?)
         }
         kind::RECORD_TOKEN => {
-            let (key, (id, token)) = (key(reader)?, used_token(reader)?);
+            let key = key(reader)?;
+            let (id, token) = used_token(reader)?;
             HostChange::RecordToken(key, id, token)
         }
         _ => return Err(Malformed("unknown kind of change of hosts")),
     };
+
     all.end()?;
     Ok(change)
 }
@@ -167,6 +176,7 @@ pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<
     hosts.is_managed = true;
     hosts.withdrawals = reader.number()?;
     hosts.revoked_tokens = ids(reader)?.into_iter().collect();
+
     let mut records = BTreeMap::new();
     for _ in 0..reader.length()? {
         let name = text(reader)?;
@@ -187,6 +197,7 @@ pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<
     for (name, host) in records {
         hosts.insert(name, host);
     }
+
     if version >= ClusterVersion::V5 {
         hosts.revoked_keys = sorted(reader, key, |key| *key)?.into_iter().collect();
         hosts.used_tokens = sorted(reader, used_token, |(id, _)| *id)?
@@ -251,7 +262,9 @@ fn put_used_token(out: &mut Vec<u8>, id: ShortId, token: &UsedToken) {
 }
 
 fn used_token(reader: &mut Reader<'_>) -> Result<(ShortId, UsedToken), Malformed> {
-    let (id, role, validity) = (id(reader)?, text(reader)?, optional(reader, validity)?);
+    let id = id(reader)?;
+    let role = text(reader)?;
+    let validity = optional(reader, validity)?;
     Ok((id, UsedToken { role, validity }))
 }
 

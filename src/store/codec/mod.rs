@@ -116,6 +116,7 @@ pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
 pub(crate) fn decode_entry(bytes: &Bytes) -> Result<LogEntry, Malformed> {
     let mut reader = Reader::sharing(bytes);
     let (stamp, id) = head(&mut reader)?;
+
     match &bytes[bytes.len() - reader.left()..] {
         body @ [kind::AUTHORED, ..] => {
             let (author, body) = split_authored(body).ok_or(Malformed("an invalid author"))?;
@@ -247,7 +248,8 @@ fn head(reader: &mut Reader<'_>) -> Result<(ClusterTime, Option<CommandId>), Mal
     if !reader.flag()? {
         return Ok((stamp, None));
     }
-    let (member, sequence) = (reader.member_id()?, reader.fixed()?);
+    let member = reader.member_id()?;
+    let sequence = reader.fixed()?;
     Ok((stamp, Some(CommandId { member, sequence })))
 }
 
@@ -312,18 +314,22 @@ fn put_command(out: &mut Vec<u8>, command: &Command) {
             put_at(out, kind::COMPARE_AND_DELETE, path);
             put_condition(out, condition);
         }
+
         Command::Transaction(all) => put_transaction(begin(out, kind::TRANSACTION), all),
         Command::Once { key, command } => put_once(out, key, command),
         Command::Checked { check, command } => put_checked(out, *check, None, command),
+
         Command::Expire => out.push(kind::EXPIRE),
         Command::Tick => out.push(kind::TICK),
         Command::SetWallClock { zero } => put_wall_clock(out, *zero),
+
         Command::PutMember(member) => put_member(begin(out, kind::PUT_MEMBER), member),
         Command::RemoveMember { id, name } => {
             put_member_id(begin(out, kind::REMOVE_MEMBER), *id);
             put_bytes(out, name.as_bytes());
         }
         Command::ReplaceMember { old, member } => put_replacement(out, *old, member),
+
         Command::PutSettings(settings) => put_bytes(begin(out, kind::PUT_SETTINGS), settings),
         Command::ChangeAccess(change) => put_change(begin(out, kind::CHANGE_ACCESS), change),
         Command::SetAlarm(change) => put_alarm_change(begin(out, kind::SET_ALARM), *change),
@@ -446,11 +452,13 @@ fn single(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
             condition: condition(reader)?,
         },
         kind::TRANSACTION => Command::Transaction(transaction(reader)?),
+
         kind::EXPIRE => Command::Expire,
         kind::TICK => Command::Tick,
         kind::SET_WALL_CLOCK => Command::SetWallClock {
             zero: WallTime::from_nanos(reader.number()?),
         },
+
         kind::PUT_MEMBER => Command::PutMember(member(reader)?),
         kind::REMOVE_MEMBER => Command::RemoveMember {
             id: reader.member_id()?,
@@ -460,6 +468,7 @@ fn single(kind: u8, reader: &mut Reader<'_>) -> Result<Command, Malformed> {
             old: reader.member_id()?,
             member: member(reader)?,
         },
+
         kind::PUT_SETTINGS => Command::PutSettings(reader.value()?),
         kind::CHANGE_ACCESS => Command::ChangeAccess(change(reader)?),
         kind::SET_ALARM => Command::SetAlarm(AlarmChange {

@@ -66,6 +66,7 @@ const PHASES: &[Phase] = &[
 pub(crate) fn encode_record_change(change: &Change) -> Bytes {
     let mut body = vec![CHANGE_RECORDS];
     let out = &mut body;
+
     match change {
         Change::Step {
             group,
@@ -79,10 +80,14 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
                 put_origin(out, origin);
                 put_optional(out, request.hook.as_ref(), put_facts);
             }
-            out.push(instance.map_or(kind::STEP, |_| kind::STEP_OF_INSTANCE));
+
             if let Some(instance) = instance {
+                out.push(kind::STEP_OF_INSTANCE);
                 put_number(out, *instance);
+            } else {
+                out.push(kind::STEP);
             }
+
             put_group(out, group);
             put_text(out, host);
             put_number(out, request.seen);
@@ -108,14 +113,13 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
             seen,
             services,
         } => {
-            out.push(
-                services
-                    .as_ref()
-                    .map_or(kind::DRAIN, |_| kind::DRAIN_WITH_SERVICES),
-            );
             if let Some(services) = services {
+                out.push(kind::DRAIN_WITH_SERVICES);
                 put_texts(out, services);
+            } else {
+                out.push(kind::DRAIN);
             }
+
             put_text(out, host);
             put_variant(out, CAUSES, cause);
             put_optional(out, reason.as_deref(), put_text);
@@ -153,6 +157,7 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
             put_texts(out, services);
         }
     }
+
     body.into()
 }
 
@@ -161,10 +166,12 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
 pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;
+
     let change = match reader.byte()? {
         first @ (kind::STEP | kind::STEP_OF_INSTANCE) => host_step(first, reader, None, None)?,
         kind::STEP_WITH_ORIGIN => {
-            let (origin, hook) = (origin(reader)?, optional(reader, facts)?);
+            let origin = origin(reader)?;
+            let hook = optional(reader, facts)?;
             host_step(reader.byte()?, reader, Some(origin), hook)?
         }
         kind::RESUME => Change::Resume {
@@ -177,7 +184,11 @@ pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
             seen: reader.number()?,
         },
         first @ (kind::DRAIN | kind::DRAIN_WITH_SERVICES) => Change::Drain {
-            services: (first != kind::DRAIN).then(|| texts(reader)).transpose()?,
+            services: if first == kind::DRAIN_WITH_SERVICES {
+                Some(texts(reader)?)
+            } else {
+                None
+            },
             host: text(reader)?,
             cause: variant(reader, CAUSES)?,
             reason: optional(reader, text)?,
@@ -206,6 +217,7 @@ pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
         },
         _ => return Err(Malformed("unknown kind of change of rollouts or drains")),
     };
+
     all.end()?;
     Ok(change)
 }
@@ -244,11 +256,17 @@ pub(crate) fn put_records(out: &mut Vec<u8>, records: &Records) {
 /// Decodes the rollout and drain records written by `put_records`, in either format.
 pub(crate) fn records(reader: &mut Reader<'_>) -> Result<Records, Malformed> {
     let first = reader.number()?;
-    if first == 0 && reader.byte()? != FORMAT {
+    let has_additions = first == 0;
+    if has_additions && reader.byte()? != FORMAT {
         return Err(Malformed("unknown format of rollouts and drains"));
     }
+
     let mut records = Records {
-        revision: if first == 0 { reader.number()? } else { first },
+        revision: if has_additions {
+            reader.number()?
+        } else {
+            first
+        },
         removed: reader.number()?,
         drained: reader.number()?,
         rollouts: map(reader, |reader| {
@@ -269,7 +287,8 @@ pub(crate) fn records(reader: &mut Reader<'_>) -> Result<Records, Malformed> {
         })?,
         ..Records::default()
     };
-    if first == 0 {
+
+    if has_additions {
         read_additions(reader, &mut records)?;
     }
     Ok(records)

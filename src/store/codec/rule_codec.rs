@@ -66,16 +66,18 @@ pub(super) fn read_additions(
     records: &mut Records,
 ) -> Result<(), Malformed> {
     for (group, mut rollout) in records.rollouts.clone() {
-        (rollout.probe, rollout.held) = (reader.number()?, texts(reader)?);
+        rollout.probe = reader.number()?;
+        rollout.held = texts(reader)?;
         if let Some(halt) = &mut rollout.halt {
             halt.detail = optional(reader, detail)?;
         }
-        for (host, mut own) in rollout.hosts.clone() {
-            own.standing = standing(reader)?;
-            rollout.hosts.insert(host, own);
+        for (host, mut registration) in rollout.hosts.clone() {
+            registration.standing = standing(reader)?;
+            rollout.hosts.insert(host, registration);
         }
         records.rollouts.insert(group, rollout);
     }
+
     records.absences = map(reader, |reader| {
         Ok((
             text(reader)?,
@@ -87,6 +89,7 @@ pub(super) fn read_additions(
             },
         ))
     })?;
+
     records.reboots = map(reader, |reader| {
         Ok((
             text(reader)?,

@@ -218,6 +218,7 @@ impl Decoder {
                 let (requests, nodes) = self.head(&mut reader)?;
                 let has_receipts = self.store.version >= ClusterVersion::V2;
                 let receipts = if has_receipts { reader.length()? } else { 0 };
+
                 if self.store.version >= ClusterVersion::V4 {
                     self.store.permits = permits(&mut reader)?;
                     read_client_urls(&mut reader, &mut self.store.members)?;
@@ -233,6 +234,7 @@ impl Decoder {
                         };
                     }
                 }
+
                 after_receipts(receipts, requests, nodes)
             }
             Expected::Receipts(left, requests, nodes) => {
@@ -253,7 +255,9 @@ impl Decoder {
                     *count = reader.number()?;
                 }
                 self.store.counters.set_writes(writes);
-                let (dropped, events) = (reader.number()?, reader.length()?);
+
+                let dropped = reader.number()?;
+                let events = reader.length()?;
                 if dropped > self.store.index {
                     return Err(Malformed("the history is ahead of the index"));
                 }
@@ -266,6 +270,7 @@ impl Decoder {
                 if index <= above || index > self.store.index {
                     return Err(Malformed("the history is out of order"));
                 }
+
                 // If the tree holds the same value as the event, share one allocation between them
                 // to save memory, as the original store did.
                 if let Some(node) = self.store.tree.get(&event.node.path)
@@ -273,6 +278,7 @@ impl Decoder {
                 {
                     event.node.value.clone_from(&node.value);
                 }
+
                 self.store.history.push(Arc::new(event));
                 self.after_events(left.saturating_sub(1), index)
             }
@@ -292,6 +298,7 @@ impl Decoder {
             },
             Expected::End => return Err(Malformed("bytes after the end")),
         };
+
         reader.end()
     }
 
@@ -313,6 +320,7 @@ impl Decoder {
         }
         store.clock = ClusterTime::from_nanos(reader.number()?);
         store.wall_clock_zero = WallTime::from_nanos(reader.number()?);
+
         let mut above = 0;
         for _ in 0..reader.length()? {
             let member = member(reader)?;
@@ -322,13 +330,17 @@ impl Decoder {
             above = member.id.get();
             store.members.put(member, reader.number()?);
         }
+
         store.applied = applied(reader)?;
         store.access = Arc::new(rules(reader)?);
         store.update_access_hash();
+
         let mut last = None;
         for _ in 0..reader.length()? {
-            let (member, alarm) = (reader.member_id()?, alarm(reader)?);
-            if last >= Some((member, alarm)) || store.members.get(member).is_none() {
+            let member = reader.member_id()?;
+            let alarm = alarm(reader)?;
+            let is_out_of_order = last >= Some((member, alarm));
+            if is_out_of_order || store.members.get(member).is_none() {
                 return Err(Malformed("an alarm is out of order, or of no member"));
             }
             last = Some((member, alarm));
@@ -338,6 +350,7 @@ impl Decoder {
                 is_active: true,
             });
         }
+
         let requests = reader.length()?;
         match reader.length()? {
             0 => Err(Malformed("there is no root")),
@@ -454,7 +467,8 @@ fn applied(reader: &mut Reader<'_>) -> Result<Applied, Malformed> {
         let member = reader.member_id()?;
         let mut runs = Runs::new();
         for _ in 0..reader.length()? {
-            let (first, last) = (reader.number()?, reader.number()?);
+            let first = reader.number()?;
+            let last = reader.number()?;
             if runs.get_max().is_some_and(|(before, _)| *before >= first) {
                 return Err(Malformed("the command ids are out of order"));
             }

@@ -138,11 +138,13 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
     put_number(out, store.index);
     put_number(out, store.clock.as_nanos());
     put_number(out, store.wall_clock_zero.as_nanos());
+
     put_length(out, store.members.entries().count());
     for entry in store.members.entries() {
         put_member(out, &entry.member);
         put_number(out, entry.written);
     }
+
     put_length(out, store.applied.members().len());
     for (member, runs) in store.applied.members() {
         put_member_id(out, *member);
@@ -152,21 +154,26 @@ fn put_head(out: &mut Vec<u8>, store: &Store) {
             put_number(out, *last);
         }
     }
+
     put_rules(out, &store.access);
+
     put_length(out, store.alarms.iter().len());
     for (member, alarm) in store.alarms.iter() {
         put_member_id(out, member);
         out.push(alarm.number());
     }
+
     put_length(out, store.idempotency.len());
     put_length(out, store.tree.nodes().len());
     if let Some(receipts) = &store.idempotency.receipts {
         put_length(out, receipts.all().len());
     }
+
     if store.version >= ClusterVersion::V4 {
         put_permits(out, &store.permits);
         put_client_urls(out, &store.members);
     }
+
     if store.hosts.is_managed || store.records.is_used() {
         put_hosts(out, &store.hosts, store.version);
     }

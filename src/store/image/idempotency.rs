@@ -64,7 +64,8 @@ fn result(reader: &mut Reader<'_>) -> Result<Result<Outcome, Error>, Malformed> 
         }
         EVENT => Ok(Outcome::from(event(reader)?)),
         TRANSACTION => {
-            let (succeeded, index) = (reader.flag()?, reader.number()?);
+            let succeeded = reader.flag()?;
+            let index = reader.number()?;
             let count = reader.length()?;
             if count > OPERATIONS_MAX {
                 return Err(Malformed("a transaction has too many results"));

@@ -69,6 +69,7 @@ impl Store {
 
     pub(in crate::store) fn execute_v3(&mut self, operation: &Operation) -> Result<Reply, Error> {
         let now = self.clock;
+
         match operation {
             Operation::Kv(op) => {
                 let plan = self.v3.plan(op)?;
@@ -102,6 +103,7 @@ impl Store {
             }
             Operation::Maintain => self.maintain(),
         }
+
         Ok(Reply::Done)
     }
 

@@ -140,17 +140,20 @@ impl History {
                 index,
             });
         }
+
         let from = self
             .slots
             .binary_search_by_key(&since, |slot| slot.event.index())
             .unwrap_or_else(|from| from);
         let wanted = EventFilter::wanted(interest);
+
         let mut events = Vec::new();
-        for (looked, slot) in self.slots.focus().narrow(from..).into_iter().enumerate() {
+        for (scanned, slot) in self.slots.focus().narrow(from..).into_iter().enumerate() {
             let resume_at = Some(slot.event.index());
-            if looked == SCAN_MAX {
+            if scanned == SCAN_MAX {
                 return Ok(PastEvents { events, resume_at });
             }
+
             if slot.filter.may_match(wanted, interest.recursive) && interest.matches(&slot.event) {
                 if events.len() == limit {
                     return Ok(PastEvents { events, resume_at });
@@ -158,6 +161,7 @@ impl History {
                 events.push(Arc::clone(&slot.event));
             }
         }
+
         Ok(PastEvents {
             events,
             resume_at: None,

@@ -111,7 +111,8 @@ impl<T> WatcherIndex<T> {
             return Vec::new();
         }
         let prefix = event.node.path.prefix();
-        let (from, to) = (format!("{prefix}/"), format!("{prefix}0"));
+        let from = format!("{prefix}/");
+        let to = format!("{prefix}0");
         let range = (Included(from.as_str()), Excluded(to.as_str()));
         let below = self.watchers.range::<str, _>(range);
         below

@@ -112,6 +112,7 @@ pub(super) fn plan(
         ClusterChange::MayJoin(request) => {
             decide_admission(request, cluster, store, liveness).map(|_| Plan::Nothing)
         }
+
         ClusterChange::Promote(id) => Ok(plan_caught_up(*id, store, configuration)),
         ClusterChange::Requested(MemberChange::Add {
             permit,
@@ -119,6 +120,7 @@ pub(super) fn plan(
         }) => plan_addition(permit, *learners_max, store, liveness),
         ClusterChange::Requested(MemberChange::Update(id, urls)) => plan_update(*id, urls, store),
         ClusterChange::Requested(MemberChange::Promote(id)) => plan_promotion(*id, store, liveness),
+
         ClusterChange::Remove(id) | ClusterChange::Requested(MemberChange::Remove(id))
             if *id == liveness.leader =>
         {
@@ -135,6 +137,7 @@ pub(super) fn plan(
             let command = Command::RemoveMember { id: *id, name };
             Ok(Plan::Propose(command, removal(*id, configuration)))
         }
+
         ClusterChange::MarkAsEtcd3 if store.is_etcd3() || store.members().count() > 1 => {
             Ok(Plan::Nothing)
         }

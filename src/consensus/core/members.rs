@@ -199,7 +199,8 @@ impl Core {
     /// Returns whether a member has nearly all of this leader's log.
     fn has_caught_up(&self, id: MemberId) -> bool {
         let raft = &self.raft.raft;
-        let (committed, last) = (raft.raft_log.committed, raft.raft_log.last_index());
+        let committed = raft.raft_log.committed;
+        let last = raft.raft_log.last_index();
         raft.prs().get(id.get()).is_some_and(|progress| {
             let is_near = progress.matched + self.settings.learner_lag_max >= committed;
             // Accept a complete log in any state, because an idle follower may never enter `Replicate`.

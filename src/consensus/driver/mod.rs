@@ -201,6 +201,7 @@ impl<O: Outbox> Driver<O> {
             DriverInput::Snapshot(message, store) => {
                 self.core.snapshot_received(message, *store, now)
             }
+
             DriverInput::Persisted(number) => {
                 while self
                     .unsynced
@@ -218,6 +219,7 @@ impl<O: Outbox> Driver<O> {
                 // Ignore the error, because the caller may have stopped waiting.
                 let _ = response.send(DriverHealth { unsynced });
             }
+
             DriverInput::SnapshotWritten(meta, bytes) => self.core.snapshot_written(meta, bytes),
             DriverInput::Unreachable(member) => self.core.unreachable(member),
             DriverInput::SnapshotSent(member, ok) => self.core.snapshot_sent(member, ok),
@@ -226,6 +228,7 @@ impl<O: Outbox> Driver<O> {
             DriverInput::AddressChanged(member, peer_url) => {
                 self.core.address_changed(member, peer_url)
             }
+
             DriverInput::Removed(by) => {
                 if self.core.removed(by) {
                     return Some(Ok(End::Removed));
@@ -239,6 +242,7 @@ impl<O: Outbox> Driver<O> {
             DriverInput::Stop => return Some(Ok(End::Stopped)),
             DriverInput::DiskFailed(error) => return Some(Err(DriverError::Disk(error))),
         }
+
         None
     }
 

@@ -25,8 +25,10 @@ impl<'a> ServicePattern<'a> {
     pub(super) fn of(key: &'a str, host: &str) -> Option<Self> {
         let segments = Vec::from_iter(key.split('/'));
         let is_host = |segment: &str| {
-            let (own, name) = (segment.to_ascii_lowercase(), host.to_ascii_lowercase());
-            own.split('.').next() == name.split('.').next() || own == name.replace('.', "-")
+            let segment = segment.to_ascii_lowercase();
+            let host = host.to_ascii_lowercase();
+            let has_same_short_name = segment.split('.').next() == host.split('.').next();
+            has_same_short_name || segment == host.replace('.', "-")
         };
         let is_instance = |at: &usize| {
             is_host(segments[*at]) || segments[..*at].ends_with(&["loadbalancer", "servers"])

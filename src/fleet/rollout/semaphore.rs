@@ -85,7 +85,8 @@ impl Semaphore {
 
     /// Sets the maximum number of holders and recomputes the free slots, without evicting any holder.
     pub(crate) fn set_max(&mut self, max: i64) {
-        (self.max, self.free) = (max, max.saturating_sub(self.count()));
+        self.max = max;
+        self.free = max.saturating_sub(self.count());
     }
 
     fn count(&self) -> i64 {

@@ -229,6 +229,7 @@ fn operand(word: &str) -> Option<Expression> {
 fn tokens(text: &str) -> Option<Vec<Token>> {
     let mut tokens = Vec::new();
     let mut letters = text.chars().peekable();
+
     while let Some(letter) = letters.next() {
         tokens.push(match letter {
             _ if letter.is_whitespace() => Token::Space,
@@ -258,6 +259,7 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
             }
         });
     }
+
     Some(tokens)
 }
 

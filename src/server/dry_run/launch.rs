@@ -62,6 +62,7 @@ impl Launch {
             None => Some(PACKAGED_UNIT.to_owned()),
         };
         let unit = unit.unwrap_or_default();
+
         let start = match (read_unit(&unit, process.as_ref(), forecast), &process) {
             (Some(start), _) => {
                 forecast.note(format!("options: from the files of {unit}"));
@@ -87,6 +88,7 @@ impl Launch {
                 )));
             }
         };
+
         Ok(Self {
             arguments: start
                 .command
@@ -121,17 +123,21 @@ impl Launch {
         if !geteuid().is_root() {
             return Ok(());
         }
+
         let named = self
             .user
             .as_deref()
             .map(User::from_name)
             .transpose()?
             .flatten();
-        let is_same = |process: &&EtcdProcess| {
-            (named.as_ref()).is_none_or(|user| user.uid.as_raw() == process.user)
+        let runs_as_named_user = |process: &&EtcdProcess| {
+            named
+                .as_ref()
+                .is_none_or(|user| user.uid.as_raw() == process.user)
         };
-        let (user, groups): (Uid, Vec<Gid>) = match (self.process.as_ref().filter(is_same), &named)
-        {
+        let process = self.process.as_ref().filter(runs_as_named_user);
+
+        let (user, groups): (Uid, Vec<Gid>) = match (process, &named) {
             (Some(process), _) => (
                 Uid::from_raw(process.user),
                 process.groups.iter().copied().map(Gid::from_raw).collect(),
@@ -142,7 +148,10 @@ impl Launch {
             }
             (None, None) => return Ok(()),
         };
-        if let Some(primary) = groups.first().filter(|_| !user.is_root()) {
+
+        if !user.is_root()
+            && let Some(primary) = groups.first()
+        {
             setgroups(&groups)?;
             setgid(*primary)?;
             setuid(user)?;

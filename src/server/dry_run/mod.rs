@@ -78,9 +78,11 @@ fn check() -> Result<Forecast, Failure> {
     let words =
         argv::normalize(&command, std::env::args_os()).map_err(|error| error.to_string())?;
     let options = DryRunOptions::parse_from(words);
+
     // Make the OOM killer choose this process instead of etcd, because the dry run loads all keys
     // into memory.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
+
     // Read the client certificates before switching to etcd's user, who may lack access to them.
     let mut clients = Vec::new();
     for path in options.client_cert {
@@ -88,6 +90,7 @@ fn check() -> Result<Forecast, Failure> {
         let pem = pem.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         clients.push((path, pem));
     }
+
     let mut forecast = Forecast::default();
     let launch = if options.options.is_empty() {
         Launch::find(options.pid, &mut forecast)?
@@ -95,12 +98,14 @@ fn check() -> Result<Forecast, Failure> {
         Launch::from_arguments(options.options)
     };
     launch.enter(&mut forecast)?;
+
     let (config, is_whole) = check_options(&launch, &mut forecast);
     if !is_whole {
         forecast.warn(
             "some options could not be read: what they set is not checked until that is corrected",
         );
     }
+
     let Some(config) = choose_data(config, is_whole, &launch, &mut forecast) else {
         return Ok(forecast);
     };
@@ -112,6 +117,7 @@ fn check() -> Result<Forecast, Failure> {
             files.data_dir.display()
         ));
     }
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -120,11 +126,13 @@ fn check() -> Result<Forecast, Failure> {
         Some(process) => memory_limit::read_for(&process.cgroups),
         None => memory_limit::read(),
     };
+
     runtime.block_on(async {
         // If a configuration file was unreadable (`!is_whole`), skip the checks of unset options,
         // because that file may set them.
-        let peers =
-            check_tls(&config, &mut forecast).filter(|_| is_whole || config.peer_tls.is_some());
+        let knows_peer_tls = is_whole || config.peer_tls.is_some();
+        let connector = check_tls(&config, &mut forecast);
+        let peers = if knows_peer_tls { connector } else { None };
         if is_whole || config.client_tls.is_some() {
             check_clients(&config, &clients, &mut forecast);
         }
@@ -135,6 +143,7 @@ fn check() -> Result<Forecast, Failure> {
         }
     });
     runtime.shutdown_background();
+
     Ok(forecast)
 }
 
@@ -207,9 +216,14 @@ fn check_tls(config: &MemberConfig, forecast: &mut Forecast) -> Option<Connector
     if let Err(failure) = token_directory(config) {
         forecast.refuse(failure);
     }
-    let (mut client, mut peer) = (config.clone(), config.clone());
-    (client.peer_tls, client.etcd3.peer_tls) = (None, TlsPolicy::default());
-    (peer.client_tls, peer.etcd3.client_tls) = (None, TlsPolicy::default());
+
+    let mut client = config.clone();
+    let mut peer = config.clone();
+    client.peer_tls = None;
+    client.etcd3.peer_tls = TlsPolicy::default();
+    peer.client_tls = None;
+    peer.etcd3.client_tls = TlsPolicy::default();
+
     let [_, connector] = [client, peer].map(|config| {
         let tls = Tls::open(&config)
             .map_err(|failure| forecast.refuse(failure))

@@ -46,26 +46,33 @@ impl EtcdProcess {
             .flatten()
             .filter_map(|entry| Some((entry.path(), fs::read_link(entry.path()).ok()?)))
             .collect();
+
         let no_etcd = || io::Error::other("it has no database and log of etcd open");
         let database = open.iter().find(|(_, path)| path.ends_with(DATABASE));
         let (link, database) = database.ok_or_else(no_etcd)?;
-        let segment =
-            (open.iter()).find(|(_, path)| path.extension().is_some_and(|it| it == "wal"));
+        let segment = open
+            .iter()
+            .find(|(_, path)| path.extension().is_some_and(|extension| extension == "wal"));
         let wal_dir = segment.and_then(|(_, path)| path.parent());
         let files = EtcdFiles {
             data_dir: database.ancestors().nth(3).ok_or_else(no_etcd)?.to_owned(),
             wal_dir: wal_dir.ok_or_else(no_etcd)?.to_owned(),
         };
+
         let read = |name: &str| {
             fs::read(folder.join(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
         };
-        let (status, command, variables) = (read("status")?, read("cmdline")?, read("environ")?);
+        let status = read("status")?;
+        let command = read("cmdline")?;
+        let variables = read("environ")?;
+
         let read_ids = |field: &str| -> Vec<u32> {
             let line = status.lines().find_map(|line| line.strip_prefix(field));
             let ids = line.unwrap_or_default().split_whitespace();
             ids.filter_map(|id| id.parse().ok()).collect()
         };
         let primary = read_ids("Gid:").into_iter().take(1);
+
         Ok(Self {
             id,
             command: command.split_terminator('\0').map(String::from).collect(),

@@ -15,6 +15,7 @@ use super::inbox::inbox;
 use super::managed::ManagedTls;
 use super::moved_members::Search;
 use super::other_clusters::OtherClusters;
+use super::port_setup::connection_policy;
 use super::reporting::keep_statuses;
 use crate::bootstrap::PreparedMember;
 use crate::cluster::{ClusterId, Member as Identity, MemberId, MemberList, Refusal};
@@ -182,7 +183,7 @@ impl Member {
 
         let announcing = tokio::spawn(membership.clone().announce(member.clone()));
         let (stop, stopped) = watch::channel(false);
-        let policy = super::connection_policy(config, metrics, stopped);
+        let policy = connection_policy(config, metrics, stopped);
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
 
         tasks.spawn(service.clone().follow_withdrawals());

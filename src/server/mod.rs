@@ -2,8 +2,8 @@
 //!
 //! A server may change from a member to a standby and back many times. Its ports stay open, and only their handlers change.
 //!
-//! `member` and [`standby`] implement the two roles, and `ports` manages the listening sockets. `embedded` runs a member
-//! without ports. [`daemon`] adds signal handling and systemd notifications.
+//! `member` and [`standby`] implement the two roles. `ports` manages the listening sockets, and `port_setup` configures
+//! them. `embedded` runs a member without ports. [`daemon`] adds signal handling and systemd notifications.
 
 pub mod daemon;
 mod damage;
@@ -18,6 +18,7 @@ mod monitoring;
 mod moved_members;
 mod other_clusters;
 mod other_etcd;
+mod port_setup;
 mod ports;
 mod program;
 mod proxy;
@@ -30,7 +31,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
@@ -39,24 +39,19 @@ use crate::bootstrap::{
     self, Contacts, JointRestore, PreparedMember, PreparedStandby, Started, Takeover,
 };
 use crate::cluster::Member as Identity;
-use crate::config::hostname;
-use crate::config::{Console, MemberConfig};
+use crate::config::MemberConfig;
 use crate::consensus;
 use crate::fleet::report::{self, own::Reporter};
 use crate::host::Failure;
 use crate::host::systemd::{self, Sockets};
-use crate::http::{
-    self, AllowedHosts, ConnectionPolicy, Cors, Endpoint, Lanes, Limits, PeerNames, Protocols,
-    ServerMetrics,
-};
-use crate::limits;
+use crate::http::{self, Endpoint, Lanes, ServerMetrics};
 use crate::net::RuntimeThread;
 use crate::store::HistoryLimits;
 use crate::transport::timeouts;
 pub(crate) use embedded::Embedded;
 use member::{Member, MemberEvent};
+use port_setup::{connection_policy, log_addresses, reserve_ports, warn_if_closed};
 pub(crate) use ports::Port;
-use ports::PortError;
 pub use program::main;
 use standby::Standby;
 pub use tls::Tls;
@@ -501,123 +496,4 @@ fn describe_removal(config: &MemberConfig) -> String {
          host, and start with the options that it prints",
         etcd.map_or(own, |files| &files.data_dir).display()
     )
-}
-
-/// Logs the version, the data directory and the listening addresses.
-fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
-    info!("etcd 0.4.6 (oxetcd {})", env!("CARGO_PKG_VERSION"));
-    let name = &config.name;
-    let data_dir = config.data_dir.display();
-    info!("name {name}, data in {data_dir}");
-    info!("clients at {client} ({})", config.client.listen);
-    info!("peers at {peer} ({})", config.peer.listen);
-    if let Some(socket) = &config.unix_socket {
-        info!("clients on this host at unix://{}", socket.path.display());
-    }
-}
-
-/// Warns if no host can join, because the discovery token is not secret and no other join credential is configured.
-fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
-    let has_proof = tls.access.token.is_some()
-        || !tls.access.secrets.current().is_empty()
-        || !config.peer_allowed_names.is_empty()
-        || config.peer_open_join
-        || config.peer.advertised.is_loopback();
-
-    if !has_proof && let Some(url) = &config.discovery {
-        warn!(
-            %url,
-            "this discovery token is not a secret, so it does not allow hosts to join: set -peer-secret-file on all hosts, or \
-             start them with a new token and the same key after it (-discovery URL#KEY)"
-        );
-    }
-}
-
-/// Binds the client port and the peer port.
-async fn reserve_ports(
-    config: &MemberConfig,
-    sockets: Sockets,
-    tls: &Tls,
-    thread: &RuntimeThread,
-    lanes: Option<Arc<Lanes>>,
-) -> Result<(Port, Port), PortError> {
-    let client_runtime = Handle::current();
-    let peer_runtime = thread.runtime().clone();
-    let files = limits::raise_open_files();
-    let budget = limits::client_port(&config.client_limits, files);
-    let listen = &config.client.listen;
-    let inherited = sockets.client;
-    let protocols = Protocols {
-        tls: tls.client.clone(),
-        links: None,
-        lanes,
-    };
-
-    let [client_flag, peer_flag] = if config.is_etcd3 {
-        ["-listen-client-urls", "-listen-peer-urls"]
-    } else {
-        ["-addr", "-peer-addr"]
-    };
-    let client = Port::reserve(
-        inherited,
-        listen,
-        client_flag,
-        client_runtime,
-        protocols,
-        budget,
-    )
-    .await?;
-
-    let budget = limits::peer_port(files);
-    let listen = &config.peer.listen;
-    let inherited = sockets.peer;
-    let protocols = Protocols {
-        tls: tls.peer.clone(),
-        links: Some(tls.access.port.clone()),
-        lanes: None,
-    };
-    let peer = Port::reserve(
-        inherited,
-        listen,
-        peer_flag,
-        peer_runtime,
-        protocols,
-        budget,
-    )
-    .await?;
-
-    Ok((
-        client.for_clients(config),
-        peer.without_tls_at(listen, &config.etcd3.plain_peers),
-    ))
-}
-
-/// Builds the limits and host checks for HTTP connections, which close when `stop` is signalled.
-fn connection_policy(
-    config: &MemberConfig,
-    metrics: &Arc<ServerMetrics>,
-    stop: watch::Receiver<bool>,
-) -> ConnectionPolicy {
-    let limits = Limits {
-        read: config.http_read_timeout.unwrap_or_default(),
-        write: config.http_write_timeout.unwrap_or_default(),
-        value_bytes: config.client_limits.value_bytes,
-    };
-
-    let own = [&config.client.advertised, &config.peer.advertised].map(|own| own.host.clone());
-    let v3 = config.v3.as_ref().map(|v3| v3.advertised.host.clone());
-    let names = own.into_iter().chain(v3).chain(hostname());
-
-    ConnectionPolicy {
-        cors: Cors::new(config.cors.clone()),
-        hosts: AllowedHosts::new(names.chain(config.allowed_hosts.iter().cloned())),
-        peer_names: PeerNames {
-            allowed: config.peer_allowed_names.clone(),
-            own: config.peer.advertised.host.clone(),
-        },
-        console_edits: config.console == Console::Edit,
-        limits,
-        stop,
-        metrics: metrics.clone(),
-    }
 }

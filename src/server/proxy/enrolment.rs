@@ -98,6 +98,7 @@ impl Enrolment {
             })
         });
         let stored = stored.transpose()?;
+
         if stored.is_none() && token.is_none() {
             let why =
                 "-tls managed: a worker needs -join-token-file, or the credential etcd.join-token";
@@ -107,6 +108,7 @@ impl Enrolment {
                 Ok(None)
             };
         }
+
         let failed = |error: tls::Error| Failure::Other(error.to_string());
         let saved = stored.as_ref().map(Record::encode);
         let mut record = match stored {
@@ -129,22 +131,27 @@ impl Enrolment {
             },
         };
         check_name(&record.name).map_err(|error| Failure::Options(format!("-name: {error}")))?;
+
         if let Some(JoinToken { claims, .. }) = &token
-            && record.token.replace(claims.id) != Some(claims.id)
+            && record.token != Some(claims.id)
         {
+            record.token = Some(claims.id);
             // Trust only the new token's CA. An older CA may derive from a stolen secret, and the
             // thief must not receive this token.
             record.cas = vec![claims.ca];
         }
+
         let encoded = record.encode();
         if saved.is_none() {
             save_enrolment(&disk, &encoded)?;
         }
+
         let tls = Connector::required();
         record
             .key
             .configure(&tls, &record.name, &record.cas)
             .map_err(failed)?;
+
         Ok(Some(Self {
             tls,
             disk,
@@ -405,7 +412,8 @@ async fn connect(address: &Address, tls: &Connector) -> Result<Connection, Conne
 
 /// Builds the error message for a failed check-in, grouping the addresses by error.
 fn describe_failures(failures: &[(Address, io::Error)]) -> String {
-    let (mut groups, mut advice) = (BTreeMap::<_, BTreeSet<_>>::new(), "");
+    let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
+    let mut advice = "";
     for (address, error) in failures {
         let group = groups.entry(error.to_string()).or_default();
         group.insert(address.to_string());

@@ -14,8 +14,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::port_setup::connection_policy;
 use super::reporting::{self, WorkerReports};
-use super::{Port, Tls, connection_policy, monitoring, unix_socket};
+use super::{Port, Tls, monitoring, unix_socket};
 use crate::cluster::Address;
 use crate::config::{Listen, MemberConfig, ProxyMode};
 use crate::fleet::report::Role;
@@ -47,6 +48,7 @@ impl Proxy {
         config.peer_tls = config.peer_tls.or_else(|| config.client_tls.clone());
         timeouts::configure(config.election_timeout);
         let tls = Tls::open(&config)?;
+
         let budget = limits::client_port(&config.client_limits, limits::raise_open_files() / 2);
         let protocols = Protocols {
             tls: tls.client.clone(),
@@ -62,22 +64,23 @@ impl Proxy {
             budget,
         )
         .await?;
-        let mut client = client.for_clients(&config).with_socket(
-            config
-                .unix_socket
-                .as_ref()
-                .map(unix_socket::open)
-                .transpose()?,
-        );
+        let client = client.for_clients(&config);
+        let socket = config.unix_socket.as_ref().map(unix_socket::open);
+        let mut client = client.with_socket(socket.transpose()?);
         client.reserve_v3(&config).await?;
+
         let directory = bootstrap::open_for_proxy(&config, &tls.access)?;
         let enrolment = Enrolment::open(&config, directory.disk())?;
         if let Some(enrolment) = &enrolment {
             enrolment.warn_of_secret(&tls.access.secrets.current());
         }
-        let connector = enrolment.as_ref().map_or(&tls.access.pages, |own| &own.tls);
+
+        let connector = enrolment
+            .as_ref()
+            .map_or(&tls.access.pages, |enrolment| &enrolment.tls);
         let mut tracker = Tracker::new(&config, directory, connector.clone())?;
         tracker.refusal = enrolment.as_ref().map(Enrolment::refusal);
+
         let reporter = reporting::open(&config, &tls, Role::Worker);
         if let Some(enrolment) = &enrolment {
             reporter.identify(enrolment.name(), Role::Worker);
@@ -85,6 +88,7 @@ impl Proxy {
         client.options.reporter = Some(reporter.clone());
         let reports = WorkerReports::new(reporter);
         tracker.reports = Some(reports.clone());
+
         let (stop, stopped) = watch::channel(false);
         let metrics = monitoring::measure(&config, &tls, &[("client", &client)]);
         let api = Arc::new(ProxyApi {
@@ -101,6 +105,7 @@ impl Proxy {
             policy: connection_policy(&config, &metrics, stopped),
             upstream: tracker.upstream.clone(),
         });
+
         info!(
             version = env!("CARGO_PKG_VERSION"),
             read_only = api.is_read_only,
@@ -108,6 +113,7 @@ impl Proxy {
             api.url
         );
         warn_if_exposed(&config, enrolment.is_some());
+
         client.options.proxy = Some(api.clone());
         client.show(Endpoint::of_proxy(&api, &http::Port::Client))?;
         let monitoring = monitoring::open_port(
@@ -116,11 +122,13 @@ impl Proxy {
             Endpoint::of_proxy(&api, &http::Port::Monitoring),
         )
         .await?;
-        let mut tracker = JoinSet::from_iter([tracker.run()]);
-        tracker.spawn(reports.run(api.upstream.clone()));
+
+        let mut tasks = JoinSet::from_iter([tracker.run()]);
+        tasks.spawn(reports.run(api.upstream.clone()));
         if let Some(enrolment) = enrolment {
-            tracker.spawn(enrolment.run(api.upstream.clone()));
+            tasks.spawn(enrolment.run(api.upstream.clone()));
         }
+
         let mut route = api.upstream.route.subscribe();
         let has_members = |route: &Route| {
             systemd::status(&describe(route));
@@ -130,13 +138,14 @@ impl Proxy {
             .wait_for(has_members)
             .await
             .map_err(|error| error.to_string())?;
+
         let ports = monitoring.into_iter().chain([client]).collect();
         Ok(Self {
             tls,
             route,
             ports,
             stop,
-            _tracker: tracker,
+            _tracker: tasks,
         })
     }
 

@@ -96,12 +96,15 @@ impl Tracker {
             .chain(config.discovery.iter().map(|url| url.path.clone()))
             .collect();
         let sources = crc32c::crc32c(sources.as_bytes());
+
         let recorded = Note::Members.load(&directory.disk())?.unwrap_or_default();
         let recorded = serde_json::from_slice::<Value>(&recorded).ok();
         let is_valid = |record: &Value| {
-            record["proxy"] == RECORD_VERSION && record["sources"] == sources && !config.force
+            let has_same_sources = record["sources"] == sources;
+            record["proxy"] == RECORD_VERSION && has_same_sources && !config.force
         };
         let recorded = recorded.filter(is_valid).unwrap_or_default();
+
         let route = Route {
             cluster: recorded["cluster"].as_str().unwrap_or_default().to_owned(),
             members: parse_urls(&recorded["clientURLs"]),

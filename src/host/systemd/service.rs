@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::drop_ins;
+use super::environment::Environment;
 use crate::config::sources::daemon_args::DAEMON_ARGS;
 use crate::config::sources::env::Variables;
 use crate::config::{Action, V3_DEFAULT_VARIABLE, locate_data, read_action};
@@ -19,24 +20,43 @@ pub(crate) struct ServiceOptions {
     pub(crate) values: BTreeMap<String, String>,
     /// For each variable that comes from an environment file, the path of that file. Such a variable overrides every drop-in.
     pub(crate) files: BTreeMap<String, String>,
+    /// Whether variables may be missing, because a file is unreadable or only systemd can expand them.
+    is_partial: bool,
 }
 
 impl ServiceOptions {
     /// Reads the unit, its drop-ins and its environment files below `root`.
     pub(crate) fn read(root: &Path) -> Self {
-        let unit = drop_ins::read_unit(root, UNIT);
+        Self::from_unit(root, drop_ins::read_unit(root, UNIT))
+    }
+
+    /// Merges the environment files of `unit`, which are read below `root`, over its variables.
+    fn from_unit(root: &Path, unit: Environment) -> Self {
+        let mut is_partial = unit.is_opaque || !unit.undecided.is_empty();
         let mut values = unit.variables;
         let mut files = BTreeMap::new();
 
         for path in unit.files {
             let text = fs::read_to_string(root.join(path.trim_start_matches('/')));
+            is_partial |= is_unreadable(&text);
             for (name, value) in crate::util::environment_file::parse(&text.unwrap_or_default()) {
                 files.insert(name.clone(), path.clone());
                 values.insert(name, value);
             }
         }
-        Self { values, files }
+
+        Self {
+            values,
+            files,
+            is_partial,
+        }
     }
+}
+
+/// Returns whether a read failed for a reason other than a missing file.
+fn is_unreadable<T>(read: &io::Result<T>) -> bool {
+    read.as_ref()
+        .is_err_and(|error| error.kind() != ErrorKind::NotFound)
 }
 
 /// Returns the variables of the service, and a note for the operator, if this is `etcd -print-config` or `etcd -check`
@@ -77,30 +97,22 @@ pub(crate) fn member_name(data_dir: &Path) -> Option<String> {
 }
 
 fn service_environment() -> Option<(Variables, String)> {
-    let mut unit = drop_ins::read_unit(Path::new("/"), UNIT);
+    let root = Path::new("/");
+    let unit = drop_ins::read_unit(root, UNIT);
     if unit.variables.is_empty() {
         return None;
     }
-    let is_closed = |error: &std::io::Error| error.kind() != ErrorKind::NotFound;
-    let mut is_partial = unit.is_opaque || !unit.undecided.is_empty();
-    is_partial |= fs::read_dir(CREDENTIAL_STORE)
-        .as_ref()
-        .is_err_and(is_closed);
-    for path in &unit.files {
-        match fs::read_to_string(path) {
-            Ok(text) => unit
-                .variables
-                .extend(crate::util::environment_file::parse(&text)),
-            Err(error) => is_partial |= is_closed(&error),
-        }
-    }
-    unit.variables.retain(|name, _| {
+
+    let mut options = ServiceOptions::from_unit(root, unit);
+    options.values.retain(|name, _| {
         name.starts_with("ETCD_") || [V3_DEFAULT_VARIABLE, DAEMON_ARGS].contains(&name.as_str())
     });
-    unit.variables.insert(
+    options.values.insert(
         "CREDENTIALS_DIRECTORY".to_owned(),
         CREDENTIAL_STORE.to_owned(),
     );
+
+    let is_partial = options.is_partial || is_unreadable(&fs::read_dir(CREDENTIAL_STORE));
     let caveat = if is_partial {
         "; some are missing, since they need root or only systemd can expand them"
     } else {
@@ -108,7 +120,8 @@ fn service_environment() -> Option<(Variables, String)> {
     };
     let note = format!("using the variables of {UNIT} and the files of {CREDENTIAL_STORE}{caveat}");
     Some((
-        unit.variables
+        options
+            .values
             .into_iter()
             .map(|(name, value)| (name, value.into()))
             .collect(),

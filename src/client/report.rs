@@ -14,7 +14,7 @@ use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
 use crate::cluster::Address;
 use crate::fleet::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
-use crate::net::http::{Connection, root_cause};
+use crate::net::http::Connection;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
 use crate::util::tick::next_tick;
@@ -66,7 +66,8 @@ impl Publisher {
 
 async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiver<(Items, u16)>) {
     let mut is_open = changes.changed().await.is_ok();
-    let (daemon, mut socket) = (client.local_daemon(), None);
+    let daemon = client.local_daemon();
+    let mut socket = None;
     let mut connection = None;
 
     while is_open {
@@ -109,15 +110,12 @@ async fn connect(socket: &Address) -> io::Result<Connection> {
     opened.map_err(Into::into)
 }
 
-/// Sends a request on a new connection, and returns the status and the body of the response.
+/// Sends a request, and returns the status and the body of the response.
 async fn exchange(
-    socket: &Address,
+    connection: &mut Connection,
     request: hyper::Request<Full<Bytes>>,
 ) -> io::Result<(u16, Bytes)> {
-    let mut connection = connect(socket).await?;
-    let sent = connection.send(request).await;
-    let response =
-        sent.map_err(|failed| io::Error::other(root_cause(&failed.error).to_string()))?;
+    let response = connection.send(request).await.map_err(io::Error::other)?;
 
     let status = response.status().as_u16();
     let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
@@ -131,13 +129,11 @@ async fn push_on(mut connection: Connection, json: Bytes) -> Option<Connection> 
     let request = hyper::Request::put(STATUS_PATH)
         .body(Full::new(json))
         .ok()?;
-    let response = connection.send(request).await.ok()?;
-    if !response.status().is_success() {
-        return None;
-    }
 
-    response.into_body().collect().await.ok()?;
-    Some(connection)
+    match exchange(&mut connection, request).await {
+        Ok((200..300, _)) => Some(connection),
+        Ok(_) | Err(_) => None,
+    }
 }
 
 /// Pushes a status once.
@@ -172,8 +168,10 @@ async fn send(
     let mut request = hyper::Request::new(Full::from(body));
     *request.method_mut() = method;
     *request.uri_mut() = hyper::Uri::from_static(path);
+
+    let exchanging = async { exchange(&mut connect(socket).await?, request).await };
     let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));
-    let (status, body) = timeout(INTERVAL, exchange(socket, request))
+    let (status, body) = timeout(INTERVAL, exchanging)
         .await
         .unwrap_or_else(|_| Err(io::Error::other("waiting for the answer timed out")))
         .map_err(|error| io::Error::new(io::ErrorKind::NotConnected, failed(&error.to_string())))?;

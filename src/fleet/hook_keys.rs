@@ -122,6 +122,15 @@ impl HookPrefixes {
     }
 }
 
+/// Returns whether hosts that take hooks from `prefix`, which has no final slash, load `key` as a hook definition.
+/// They never load hidden v2 keys.
+pub(crate) fn is_hook_key(api: Api, prefix: &str, key: &str) -> bool {
+    key.strip_prefix(prefix).is_some_and(|rest| {
+        let is_hidden = api == Api::V2 && rest.contains("/_");
+        rest.starts_with('/') && !is_hidden
+    })
+}
+
 /// Returns the name of the hook stored at `key`: the last path segment, without a YAML extension.
 pub(crate) fn to_hook_name(key: &str) -> &str {
     let file = key.rsplit_once('/').map_or(key, |(_, file)| file);

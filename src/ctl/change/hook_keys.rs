@@ -14,7 +14,7 @@ use crate::ctl::hook::ChangedHooks;
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::fleet::history::{KeyDiff, PlannedChange, WantedKeys};
-use crate::fleet::hook_keys::{GroupHost, HookGroup, to_hook_name};
+use crate::fleet::hook_keys::{GroupHost, HookGroup, is_hook_key, to_hook_name};
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost};
 use crate::host::stderr;
 
@@ -271,12 +271,9 @@ impl HookChange<'_> {
     }
 }
 
-/// Returns whether the hosts of `group` load `key` as a hook definition. They never load hidden v2 keys.
+/// Returns whether the hosts of `group` load `key` as a hook definition.
 fn has_key(group: &HookGroup, key: &str) -> bool {
-    key.strip_prefix(&group.prefix).is_some_and(|rest| {
-        let is_hidden = group.api == Api::V2 && rest.contains("/_");
-        rest.starts_with('/') && !is_hidden
-    })
+    is_hook_key(group.api, &group.prefix, key)
 }
 
 /// Keeps only the line number of a parse error, because the rest of the message may quote secret parts of the hook.

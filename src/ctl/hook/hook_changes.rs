@@ -11,7 +11,7 @@ use crate::agent::hook::{
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::indent_safely;
-use crate::fleet::hook_keys::to_hook_name;
+use crate::fleet::hook_keys::{is_hook_key, to_hook_name};
 
 /// Describes how `changes` would alter the files that this host's hooks render. Fails if a template cannot be rendered.
 pub(crate) async fn render_changes(
@@ -24,7 +24,7 @@ pub(crate) async fn render_changes(
     let mut hooks =
         HookDirectory::open(directory).map_err(|error| Exit::plain(1, error.to_string()))?;
 
-    add_changed_key_hooks(&mut hooks, api, changes)?;
+    add_changed_key_hooks(&mut hooks, Path::new(STATE_DIRECTORY), api, changes)?;
 
     let mut previewer = Previewer::after(changes);
     let mut text = String::new();
@@ -70,6 +70,7 @@ pub(crate) async fn render_changes(
 /// Adds this host's hooks that are defined in keys, with the definitions that they would have after `changes`.
 fn add_changed_key_hooks(
     hooks: &mut HookDirectory,
+    state: &Path,
     api: Api,
     changes: &[KeyChange<'_>],
 ) -> Result<(), Exit> {
@@ -79,8 +80,8 @@ fn add_changed_key_hooks(
         return Ok(());
     };
 
-    let mut key_hooks = read_key_hooks(hooks.path(), Path::new(STATE_DIRECTORY))
-        .map_err(|error| failed(error.to_string()))?;
+    let mut key_hooks =
+        read_key_hooks(hooks.path(), state).map_err(|error| failed(error.to_string()))?;
     for (key, value) in changes {
         let key = String::from_utf8_lossy(key);
         key_hooks.retain(|_, hook| hook.source.as_ref().is_some_and(|source| source.key != key));
@@ -88,7 +89,7 @@ fn add_changed_key_hooks(
         let is_hook = opt_in
             .prefixes
             .iter()
-            .any(|prefix| key.starts_with(&format!("{prefix}/")));
+            .any(|prefix| is_hook_key(api, prefix, &key));
         if is_hook && let Some(value) = value {
             let hook = parse_key_hook(api, &key, value)
                 .map_err(|error| failed(format!("{key}: {error}")))?;
@@ -98,4 +99,32 @@ fn add_changed_key_hooks(
 
     hooks.add_key_hooks(key_hooks);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+    use crate::host::atomic_file;
+
+    #[test]
+    fn hidden_v2_keys_are_not_hooks() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path();
+        fs::set_permissions(path, Permissions::from_mode(0o700)).expect("a private directory");
+        atomic_file::write_unsynced(&path.join("hooks-from"), b"prefixes: [/hooks]", 0o600)
+            .expect("the opt-in file");
+        let mut hooks = HookDirectory::open(path).expect("a hook directory");
+        let changes: [KeyChange<'_>; 3] = [
+            (b"/hooks/app", Some(b"{key: /app, once: true, command: ls}")),
+            (b"/hooks/_notes", Some(b"not a hook")),
+            (b"/hooks/_old/web", Some(b"not a hook")),
+        ];
+
+        add_changed_key_hooks(&mut hooks, path, Api::V2, &changes).expect("valid hooks");
+
+        assert_eq!(Vec::from_iter(hooks.names()), ["app"]);
+    }
 }

@@ -7,7 +7,7 @@ use crate::agent::hook::{Api, CheckoutError, CheckoutHook, Hook, HookDirectory};
 use crate::ctl::Exit;
 use crate::ctl::hook::hook_service::print_line;
 use crate::ctl::terminal::diff::to_safe_line;
-use crate::fleet::hook_keys::to_hook_name;
+use crate::fleet::hook_keys::{is_hook_key, to_hook_name};
 use crate::keys_file::{KeysFile, list_parents};
 
 /// The result of loading each hook, by hook name.
@@ -118,15 +118,15 @@ impl SiteKeys {
             .map(|((_, key), _)| key.as_str())
     }
 
-    /// Parses each key below these prefixes as a hook.
+    /// Parses each key below these prefixes as a hook, except hidden v2 keys.
     pub(super) fn read_hooks(&self, prefixes: &[String]) -> Result<Hooks, Exit> {
         let mut hooks = Hooks::new();
         for prefix in prefixes {
-            let directory = format!("{}/", prefix.trim_end_matches('/'));
+            let directory = prefix.trim_end_matches('/');
             let count_before = hooks.len();
 
             for ((api, key), value) in &self.0 {
-                if !key.starts_with(&directory) {
+                if !is_hook_key(*api, directory, key) {
                     continue;
                 }
 
@@ -144,7 +144,7 @@ impl SiteKeys {
 
             if hooks.len() == count_before {
                 return Err(Exit::usage(format!(
-                    "--hooks-from: no keys file has a key below {prefix}"
+                    "--hooks-from: no keys file has a key below {prefix} that hosts would load as a hook"
                 )));
             }
         }
@@ -174,4 +174,31 @@ pub(super) fn add_directory(hooks: &mut Hooks, directory: &Path) -> Result<(), E
         hooks.insert(name, CheckoutHook::from_file(&path));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_v2_keys_hidden_below_the_prefix_are_skipped() {
+        let mut keys = SiteKeys::default();
+        for (api, key) in [
+            (Api::V2, "/_hooks/app"),
+            (Api::V2, "/_hooks/_notes"),
+            (Api::V2, "/_hooks/_old/app"),
+            (Api::V2, "/_hooks2/other"),
+            (Api::V3, "/_hooks/_new/web"),
+        ] {
+            let value = SiteValue {
+                bytes: Vec::new(),
+                is_secret: false,
+            };
+            keys.0.insert((api, key.to_owned()), value);
+        }
+
+        let hooks = keys.read_hooks(&[String::from("/_hooks/")]).expect("hooks");
+
+        assert_eq!(Vec::from_iter(hooks.keys()), ["app", "web"]);
+    }
 }

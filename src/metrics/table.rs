@@ -231,8 +231,8 @@ pub(super) static ETCD_TABLE: &[Metric] = &[
 #[rustfmt::skip]
 pub static HOOK_TABLE: &[Metric] = &[
     row("oxetcd_hook_up", Gauge, Count, &["hook"], "Whether a process runs the hook."),
-    row("oxetcd_hook_failing", Gauge, Count, &["hook"], "Whether the last attempt failed: to run the command, to write a file, or to read the keys."),
-    row("oxetcd_hook_held", Gauge, Count, &["hook"], "Whether the hook changes nothing, because a new cluster lacks its keys. It then also counts as failing."),
+    row("oxetcd_hook_failing", Gauge, Count, &["hook"], "Whether the last attempt failed: to run the command, to write a file, to read the keys, or to load a hook from a key."),
+    row("oxetcd_hook_held", Gauge, Count, &["hook"], "Whether the hook changes nothing, because a new cluster lacks its keys or its new definition is unusable. It then also counts as failing."),
     row("oxetcd_hook_rolled_back", Gauge, Count, &["hook"], "Whether the hook has its last good files, because the present state has failed."),
     row("oxetcd_hook_waiting", Gauge, Count, &["hook"], "Whether the hook cannot reach the cluster or may not read its keys."),
     row("oxetcd_hook_running_seconds", Gauge, Seconds, &["hook"], "Time since the start of the command that has run longest; 0 if none runs."),

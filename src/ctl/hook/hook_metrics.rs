@@ -63,17 +63,17 @@ fn encode(hooks: &Statuses, backup: Option<BackupStatus>, now: u64) -> String {
 
 fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 10] {
     let running = hook.running_since.filter(|_| hook.process.is_some());
+    let is_held = hook.held.is_some() || hook.is_suspended();
+    let is_failing = is_held
+        || hook.failing.is_some()
+        || hook.is_failing_source()
+        || hook.cut_off_by.is_some()
+        || hook.rolled_back.is_some();
+
     [
         ("oxetcd_hook_up", hook.process.is_some().into()),
-        (
-            "oxetcd_hook_failing",
-            (hook.failing.is_some()
-                || hook.cut_off_by.is_some()
-                || hook.rolled_back.is_some()
-                || hook.held.is_some())
-            .into(),
-        ),
-        ("oxetcd_hook_held", hook.held.is_some().into()),
+        ("oxetcd_hook_failing", is_failing.into()),
+        ("oxetcd_hook_held", is_held.into()),
         ("oxetcd_hook_rolled_back", hook.rolled_back.is_some().into()),
         (
             "oxetcd_hook_waiting",
@@ -96,6 +96,37 @@ fn values(hook: &HookStatus, now: u64) -> [(&'static str, u64); 10] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::hook_keys::HookSource;
+
+    #[test]
+    fn problems_of_hooks_from_keys_count_as_failing_or_held() {
+        let source = |fault: Option<&str>| HookStatus {
+            hooks_from: Some(HookSource {
+                fault: fault.map(String::from),
+                ..HookSource::default()
+            }),
+            ..HookStatus::default()
+        };
+        let outdated = |obstacle: Option<&str>| HookStatus {
+            is_outdated: true,
+            source_obstacle: obstacle.map(String::from),
+            ..HookStatus::default()
+        };
+
+        for (hook, failing, held) in [
+            (source(None), 0, 0),
+            (source(Some("access denied")), 1, 0),
+            (outdated(None), 0, 0),
+            (outdated(Some("invalid hook")), 1, 1),
+        ] {
+            let values = values(&hook, 0);
+            assert!(
+                values.contains(&("oxetcd_hook_failing", failing)),
+                "{hook:?}"
+            );
+            assert!(values.contains(&("oxetcd_hook_held", held)), "{hook:?}");
+        }
+    }
 
     #[test]
     fn each_hook_has_all_metrics() {

@@ -30,7 +30,7 @@ impl HookStatus {
     }
 
     /// Returns whether the hook is paused because its definition in the cluster has changed and the new version is unusable.
-    pub(in crate::agent::hook) fn is_suspended(&self) -> bool {
+    pub(crate) fn is_suspended(&self) -> bool {
         self.is_outdated && self.source_obstacle.is_some()
     }
 

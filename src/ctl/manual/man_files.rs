@@ -202,7 +202,7 @@ fn hooks() -> String {
              templates, only the command runs.",
             "With verify, a change has succeeded only once that command passes. With on-failure: rollback, a failure \
              restores the last files that passed and runs the command again. The state that failed is not tried again \
-             until the keys give other files, or until etcdctl-hook-retry(1).",
+             until a key change alters the rendered files, or until etcdctl-hook-retry(1).",
             "With rollout, the hosts whose hooks have the same name and key take turns, and the first failure halts that \
              state for the others; see etcdctl-rollout(1).",
             "Each hook is a YAML file. etcdctl-hook-check(1) checks hooks, etcdctl-hook-run(1) runs them; \

@@ -151,7 +151,7 @@ pub(crate) enum ApplyError {
     /// The command could not begin, for a reason that is not the fault of the change, such as a failed withdrawal.
     #[error("postponed: {0}")]
     Postponed(String),
-    #[error("stopped waiting for the service, since the keys give other files")]
+    #[error("stopped waiting for the service, because a key change alters the rendered files")]
     Superseded,
     /// The hook was stopped before the new files were verified.
     #[error("stopped before the files had passed; going on at the next start")]

@@ -1,8 +1,10 @@
 //! The status of the scheduled backups of this host.
 //!
-//! `etcd-backup.service` records each result itself, so a backup that was killed or could not start counts too:
-//! `.last-result` holds systemd's result and the maximum backup age (in hours, or with a unit). A successful backup also
-//! touches `.last-success`.
+//! `etcd-backup.service` records each result itself, so even a backup that was killed or could not
+//! start is recorded. It uses two files:
+//!
+//! - `.last-result` holds systemd's result, and the maximum backup age (in hours, or with a unit).
+//! - `.last-success` is touched after each successful backup.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -17,7 +19,8 @@ use crate::fleet::report::{Item, Level};
 /// The state directory of `etcd-backup.service`. `ETCDCTL_BACKUP_STATE` overrides it.
 const DIRECTORY: &str = "/var/lib/etcd-backup";
 
-/// The links that systemd keeps while the timer is enabled, and while it is active.
+/// Two symlinks that show the state of the backup timer. The first exists while the timer is
+/// enabled, and the second while it is active.
 const TIMER_LINKS: [&str; 2] = [
     "/etc/systemd/system/timers.target.wants/etcd-backup.timer",
     "/run/systemd/units/invocation:etcd-backup.timer",
@@ -31,7 +34,6 @@ const AGE_HOURS_MAX: u64 = 26;
 
 const HOUR: u64 = 3600;
 
-/// The status of this host's scheduled backups.
 #[derive(Debug, Serialize)]
 pub(crate) struct BackupStatus {
     /// The time of the last success, in seconds since 1970.
@@ -70,8 +72,8 @@ impl BackupStatus {
         };
 
         let succeeded_at = modified(directory.join(".last-success"));
-        // If `.last-result` is missing, use the time when the timer last fired, because older releases did not write
-        // the file.
+        // Older releases did not write `.last-result`. If that file is missing and no success is
+        // recorded, count the backup's age from when the timer last fired.
         let timer_stamp = modified(TIMER_STAMP);
         let elapsed_at = if record.is_none() { timer_stamp } else { None };
         let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));

@@ -21,7 +21,8 @@ use crate::host::stderr::{self, escape_controls};
 /// The timeout for one check of whether this host is drained.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a long poll, which the daemon normally ends after 30 s. Each [`DrainWatch::confirm`] restarts the timeout.
+/// The timeout of a long poll for drain changes. The daemon normally responds within 30 s. Each
+/// call to [`DrainWatch::confirm`] restarts the timeout.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay after a request that failed, and the shortest time between two checks.
@@ -43,7 +44,7 @@ pub(crate) enum HostState {
 }
 
 impl HostState {
-    /// Returns the reason for a drain.
+    /// Returns the reason given for the drain, or `None` if the host is not known to be drained.
     pub(crate) fn reason(&self) -> Option<&str> {
         match self {
             Self::Drained(reason) => Some(reason),
@@ -54,7 +55,8 @@ impl HostState {
 
 impl From<&HostDrains> for HostState {
     fn from(host: &HostDrains) -> Self {
-        // Replace an empty reason with a hint, because remote members reveal the reasons only to root.
+        // Replace an empty reason with a hint. A remote member sends empty reasons to every caller
+        // except root.
         let reasons = host.drains.iter().map(|drain| match drain.reason.as_str() {
             "" => String::from("see etcdctl host list"),
             reason => escape_controls(reason).into(),
@@ -74,9 +76,11 @@ pub(crate) struct DrainWatch {
     /// The daemon to ask about drains, or `None` if drains do not apply.
     daemon: Option<Daemon>,
     state: watch::Sender<HostState>,
-    /// The name of this host, once it is known. The mutex serializes checks, so an older result cannot replace a newer result.
+    /// The name of this host, once it is known. The mutex also lets only one drain check run at a
+    /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any drain last changed, as reported by the latest shared TTL renewal.
+    /// The revision at which any drain last changed. The daemon returns it whenever it renews the
+    /// announced key on this process's behalf.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -86,9 +90,11 @@ pub(crate) struct DrainWatch {
 enum Checked {
     ByDaemon(HostDrains),
     ByOtherMember(HostDrains),
-    /// Drains do not apply to this command.
+    /// Drains are ignored, because they are unsupported for this caller or the local daemon belongs
+    /// to another cluster.
     Inapplicable,
-    /// Drains cannot be checked, because the endpoint does not identify this host.
+    /// Drains cannot be checked, because the server cannot tell which host the request comes from.
+    /// Holds the error message.
     Hidden(String),
 }
 
@@ -97,7 +103,8 @@ struct Daemon {
     client: Client,
     /// Whether the command was given other endpoints, and so works without the daemon.
     is_optional: bool,
-    /// Whether the daemon is among the command's endpoints. If not, it may belong to another cluster.
+    /// Whether the daemon is among the command's endpoints. If not, the daemon may belong to a
+    /// different cluster than those endpoints.
     is_endpoint: bool,
     /// The client for the command's endpoints.
     cluster: Arc<Client>,
@@ -144,7 +151,8 @@ impl Daemon {
             }
         };
 
-        // Include the local daemon in the retry, because a standby that cannot forward a request can still redirect it.
+        // Retry with all endpoints, including the local daemon that has just failed. If it is a
+        // standby that cannot forward requests, it can still redirect them.
         self.fetch_by_name(name, &members).await.or(Err(error))
     }
 
@@ -177,7 +185,8 @@ fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
 }
 
 impl DrainWatch {
-    /// Creates a drain observer for `cluster`. `connect` builds the client for the local daemon, which needs no login.
+    /// Creates a watch on whether this host is drained. `connect` builds a client for the local
+    /// daemon, and need not log in.
     pub(crate) fn new(
         cluster: &Arc<Client>,
         has_several_endpoints: bool,
@@ -249,8 +258,9 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision of the latest drain change, which the daemon returns with each batched
-    /// TTL renewal. `revision` must be fresh, because this call postpones the next poll for drains.
+    /// Records the revision of the latest drain change, as the daemon returned it with a batched
+    /// TTL renewal. Pass only a revision that was just received, because this call postpones the
+    /// next poll for drains.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -306,15 +316,17 @@ impl DrainWatch {
         let mut confirmations = self.confirmations.subscribe();
         loop {
             match self.read(daemon, CHECK_TIMEOUT).await {
-                // Use the poll only to trigger the next read, because a lagging member may respond to the poll with stale data.
+                // Use the long poll only as a signal to read again. Ignore its data, which may be
+                // stale if the member is lagging.
                 Ok(Checked::ByDaemon(HostDrains { revision, .. })) => {
                     let is_confirmed = confirmations.borrow_and_update().has_changed();
                     let poll = self.wait_for_change(&daemon.client, revision, is_confirmed);
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // Assume that the host is not drained if an optional daemon is unreachable. `check` does not assume this,
-                // because its timeout may be too short to tell a slow daemon from an unreachable one.
+                // The local daemon is unreachable, but the command can use other endpoints, so
+                // assume that the host is not drained. `check` does not assume this, because its
+                // timeout may be too short to tell a slow daemon from an unreachable one.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }
@@ -325,7 +337,8 @@ impl DrainWatch {
 
     /// Waits until a drain may have changed after `revision`.
     ///
-    /// Also returns when the long poll ends, or after [`POLL_TIMEOUT`] without a call to [`Self::confirm`].
+    /// Also returns when the long poll to the daemon ends. It gives up on that poll if no TTL
+    /// renewal has reported the drain revision (see [`Self::confirm`]) for [`POLL_TIMEOUT`].
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {

@@ -1,4 +1,5 @@
-//! Reads the last journal lines of systemd units. A service that cannot start logs the cause there, not to `systemctl`.
+//! Reads the last journal lines of systemd units. When a service fails to start, the cause is in
+//! the journal, not in the output of `systemctl`.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -20,7 +21,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(4);
 
 const UNITS_MAX: usize = 8;
 
-/// The number of entries to read per unit. It allows for a stack trace and systemd's messages after the actual error.
+/// The number of journal entries to read per unit. It is large enough to include the actual error
+/// even if a stack trace and systemd's own messages follow it.
 const ENTRIES_MAX: usize = 60;
 
 const LINE_BYTES_MAX: usize = 300;

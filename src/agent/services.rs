@@ -189,7 +189,8 @@ pub(crate) fn is_only_drained(service: &Item) -> bool {
     service.state == DRAINED && !service.is_failing.unwrap_or(!service.detail.is_empty())
 }
 
-/// Returns whether systemd is about to start an announcer, whose service may be slow to become ready.
+/// Returns whether systemd has a queued job for an announcer. The job may be waiting for a service
+/// that is slow to start.
 pub(crate) async fn has_queued_announcer() -> bool {
     let jobs = run_systemctl(&["list-jobs", "--no-legend", "etcd-announce@*"]).await;
     jobs.is_some_and(|jobs| jobs.contains('@'))

@@ -26,7 +26,8 @@ pub(crate) struct UnitState {
 }
 
 impl UnitState {
-    /// Asks systemd about a unit. Returns none without systemd, or without such a unit.
+    /// Asks systemd for the state of `unit`. Returns `None` if systemd is unavailable or the unit
+    /// does not exist.
     pub(crate) async fn query(unit: &str) -> Option<Self> {
         Self::parse(&run_systemctl(&["show", PROPERTIES, "--", unit]).await?)
     }

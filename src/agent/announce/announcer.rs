@@ -97,11 +97,14 @@ pub(super) struct Announcer<'a, 'c, K> {
     sighting: StorePosition,
     /// The watch for the removal of the announced key.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
-    /// The earliest time to react to a removal, so that a client that keeps removing the key causes no busy loop.
+    /// The earliest time at which to react to the key's removal. It prevents a busy loop if another
+    /// client keeps removing the key.
     next_reaction: Instant,
-    /// Whether the key may have existed since the last withdrawal.
+    /// Whether load balancers may list this instance, because a write of the key was attempted
+    /// since the last withdrawal.
     may_be_listed: bool,
-    /// Whether the status reports an outage of the cluster.
+    /// Whether the current cluster outage has already been reported, so that it is logged only
+    /// once.
     is_waiting: bool,
 }
 
@@ -197,8 +200,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // Stop renewing the key through the daemon's batch, so that the next renewal reads the
-            // key. That read provides the index from which to restart the watch.
+            // The watch has ended, and restarting it needs a fresh index. Stop letting the daemon
+            // renew the key in its batches, so that the next renewal reads the key and gets that
+            // index.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -209,7 +213,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         pending().await
     }
 
-    /// Reports that `goal` was reached. `left` explains why the key still exists after a withdrawal, if it does.
+    /// Publishes and logs that the announcer has reached the state `goal`. If the key still exists
+    /// after a withdrawal, `left` gives the reason.
     fn report_goal(&mut self, goal: Goal<'_>, left: Option<String>) {
         let status = self.parts.status;
         let key = self.parts.entry.key;
@@ -251,7 +256,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     }
 
     fn report_outage(&mut self, why: &str) {
-        // Log only once per outage, because the error text differs from member to member.
+        // Log only the first error of an outage. Deduplicating by text would not work, because the
+        // text differs from member to member.
         if !self.is_waiting {
             self.report(format!("waiting for the cluster: {why}"));
             self.parts.status.set_state(CUT_OFF, Level::Problem, why);
@@ -319,11 +325,12 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // Drop the watch, because the key may have been lost in a restore, which also invalidates the watch's index.
+            // Drop the watch, so that a new one is started. The key may have been lost in a restore
+            // from backup, and the watch's index would then be invalid.
             self.removal = None;
             self.check_drain(keyspace).await?;
-            // Check again whether a hook is withholding the service. A hook may have started a
-            // change while the requests above were in flight.
+            // Check again whether a hook has suspended the service's announcement. A hook may have
+            // begun its turn while the requests above were in flight.
             if self.parts.leases.find_hook(self.may_be_listed).is_some() {
                 return Err(AnnounceFailure::KeptOut);
             }
@@ -336,7 +343,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             self.claim.make();
             self.sharing.begin(client, keyspace.own_index());
         } else if keyspace.sighting().is_restored_since(&self.sighting) {
-            // Restart the watch now. The watch from before the restore fails, and would not be replaced until the next renewal.
+            // Restart the watch now. A watch that predates a restore from backup fails, and would
+            // otherwise be replaced only at the next renewal.
             self.removal = None;
         }
 

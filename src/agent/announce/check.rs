@@ -73,7 +73,8 @@ impl Check<'_> {
     }
 }
 
-/// Spawns a task that copies `pipe` to `copy`. Returns a channel with the latest line, which closes when the pipe does.
+/// Spawns a task that copies `pipe` to `copy`. Returns a channel that holds the last line read. The
+/// channel closes when the pipe does.
 fn read(
     mut pipe: impl AsyncRead + Send + Unpin + 'static,
     mut copy: impl Write + Send + 'static,

@@ -2,16 +2,16 @@
 //!
 //! The key belongs to the announcer that wrote it last. The other one neither renews nor removes it.
 
-/// The minimum amount by which a restore from backup is assumed to advance the v2 index or the v3
-/// revision. A restore derives both from the clock, and this value corresponds to one second of
-/// revisions, which grow more slowly than the index.
+/// The smallest assumed jump of the v2 index or the v3 revision when a backup is restored. A
+/// restore derives both numbers from the clock. This value is one second's worth of revisions, and
+/// the index jumps further.
 ///
-/// After a restore, a key that lags the store's index by this much is assumed to come from the
-/// backup. In a busy cluster, a running announcer's key can be misjudged that way. That announcer
-/// then loses its key and rewrites it at once.
+/// After a restore, a key whose index is this far behind the store's is assumed to come from the
+/// backup. In a busy cluster, a running announcer's key can be mistaken for one from the backup.
+/// The announcer then loses its key and rewrites it at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
-/// The state of the key in the cluster.
+/// The state in which an announcer finds its key when it reads it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Missing,
@@ -19,7 +19,7 @@ pub(crate) enum Found {
     Different,
     /// This announcer wrote the key.
     Own,
-    /// Another announcer wrote the same value, which expires in this many seconds.
+    /// Another announcer wrote the same value. Holds the key's remaining TTL in seconds.
     Shared(u64),
     /// The key has the expected value but no owner, because it has no TTL or was restored from a backup.
     Orphaned,
@@ -45,8 +45,9 @@ impl StorePosition {
     /// Returns false for a write that `earlier` already saw, or that was made after the restore,
     /// because the announcer that made it may still be running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // Recognize a write from the backup by how far it lags behind the current index. Do not compare it with
-        // `earlier.index`, which may come from an empty cluster.
+        // A restore makes the index jump ahead, so treat a write far behind the current index as
+        // coming from the backup. `earlier.index` cannot serve as the threshold, because it may
+        // come from an empty cluster.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
@@ -54,7 +55,6 @@ impl StorePosition {
     }
 }
 
-/// An operation on the announced key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Write,
@@ -72,7 +72,8 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Returns whether this announcer has written the key. If not, it must write, to take over from any previous announcer.
+    /// Returns whether this announcer has written the key. Until then, it must write the key
+    /// instead of renewing it, to take over from any previous announcer.
     pub(crate) fn is_made(&self) -> bool {
         self.is_made
     }
@@ -91,7 +92,8 @@ impl Claim {
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
 
-                // Take the key over once half of its TTL has passed, because a running owner renews it after a third.
+                // Take over the key once half of its TTL has passed. A running owner would have
+                // renewed the key after a third of the TTL.
                 let is_abandoned = ttl <= self.shared_ttl / 2;
                 if is_abandoned {
                     Some(Action::Write)
@@ -119,7 +121,8 @@ impl Claim {
             Found::Missing | Found::Own | Found::Orphaned => None,
             Found::Different => Some(format!("left {key} as it is: it has another value")),
             Found::Shared(ttl) => {
-                // Report the highest TTL seen, because a countdown would log a new line after each read.
+                // Report the highest TTL seen rather than the current TTL. Otherwise the message
+                // would change, and be logged again, after each read.
                 self.shared_ttl = highest.max(ttl);
                 Some(format!(
                     "left {key} to another announcer; it expires within {} s unless that one renews it",

@@ -50,7 +50,7 @@ pub(crate) struct CheckIntervals {
     pub(crate) withdrawn: Duration,
 }
 
-/// The health of a service, and its progress towards the next threshold.
+/// A service's health, and the count of consecutive check results that could change it.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     thresholds: Thresholds,

@@ -53,7 +53,7 @@ impl Entry<'_> {
     }
 }
 
-/// The announced key in one of the two keyspaces.
+/// The operations on an announcer's key, implemented once for v2 and once for v3.
 pub(super) trait Keyspace<'a>: Sized {
     fn new(client: Arc<Client>, entry: Entry<'a>) -> Self;
 
@@ -63,10 +63,13 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Writes the key, and so becomes its owner.
     async fn write(&mut self) -> Result<(), AnnounceFailure>;
 
-    /// Renews the TTL of this announcer's write. Returns false if that write no longer exists.
+    /// Renews the TTL of the key that this announcer wrote. Returns false if that version of the
+    /// key no longer exists.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Returns the key's index or revision after a write or renewal, or `None` if the daemon cannot batch its renewals.
+    /// Returns the key's index or revision after this announcer's last write or renewal. The local
+    /// daemon needs it to renew the key in a batch. Returns `None` if the key cannot be renewed
+    /// that way.
     fn own_index(&self) -> Option<u64>;
 
     /// Removes the key if it is unchanged since the last read. Returns false if it has changed.
@@ -81,7 +84,8 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Returns the cluster id and store index seen at the last read or write of the key.
     fn sighting(&self) -> StorePosition;
 
-    /// Returns the index or revision of the key's last write or removal. After a read, the result may be an upper bound.
+    /// Returns the index or revision of the key's last write or removal. If it was learned from a
+    /// read, it may be higher than the true value.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

@@ -14,10 +14,12 @@ use super::keyspace::Entry;
 use super::withhold::{Lease, list_leases};
 use crate::fleet::rollout::matches_service_name;
 
-/// The time between two reads of the leases, if inotify is not available.
+/// The polling interval for the files with which hooks keep services unannounced. Used only if
+/// inotify is not available.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A watch on the lease files with which hooks withhold one service.
+/// A watch on the lease files that affect one service. A hook writes such a file to keep the
+/// service unannounced during a change.
 pub(super) struct LeaseWatch<'a> {
     /// The directory of the lease files, or `None` on a host without a daemon.
     directory: Option<PathBuf>,
@@ -42,19 +44,21 @@ impl<'a> LeaseWatch<'a> {
         }
     }
 
-    /// Returns the name of a hook that withholds the service now.
+    /// Returns the name of a hook that currently keeps the service from being announced, if any.
     pub(super) fn find_hook(&self, is_announced: bool) -> Option<String> {
         self.find_lease(is_announced).map(|lease| lease.hook)
     }
 
-    /// Returns whether any hook on this host holds a lease, which means that its rollout turn is in progress.
+    /// Returns whether any hook on this host is in its rollout turn, as shown by the hook's lease
+    /// file.
     pub(super) fn has_turn(&self) -> bool {
         self.directory
             .as_deref()
             .is_some_and(|directory| !list_leases(directory).is_empty())
     }
 
-    /// Waits until the result of [`Self::find_hook`] differs from `known`.
+    /// Waits until the hook that keeps the service unannounced differs from `known`, where `None`
+    /// means no hook.
     pub(super) async fn wait_for_change(&self, is_announced: bool, known: Option<&str>) {
         let Some(directory) = &self.directory else {
             return pending().await;

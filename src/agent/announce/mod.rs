@@ -161,7 +161,8 @@ impl<'a> Service<'a> {
             // Ask systemd for more time. Despite its name, `extend_start` also extends the stop timeout.
             systemd::extend_start(limits.followers + stop_delay + 2 * STOP_TIMEOUT);
 
-            // Ask the announcer to stop instead of cancelling it, because a cancelled write could arrive after the removal.
+            // Ask the announcer to stop instead of cancelling it. A cancelled write could still
+            // reach the cluster after the key is removed, and so recreate the key.
             input.send_replace(AnnouncerInput::Stopping);
             sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
             let _ = timeout(limits.outage, signals.next()).await;
@@ -236,7 +237,8 @@ struct StopLimits {
 
 impl StopLimits {
     fn of(trigger: StopTrigger, is_in_turn: bool) -> Self {
-        // Do not wait if the service has already exited: its requests fail anyway, and waiting would delay `Restart=`.
+        // Use zero timeouts if the service has already exited. Requests to it fail anyway, and
+        // waiting would delay its restart by systemd.
         if trigger == StopTrigger::ServiceEnded {
             return Self::default();
         }

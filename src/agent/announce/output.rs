@@ -31,7 +31,8 @@ impl LastLine {
         }
     }
 
-    /// Returns the line, with its control characters escaped; none if there was no text.
+    /// Returns the last non-blank line of the output, with its control characters escaped. Returns
+    /// `None` if there is no such line.
     pub(crate) fn to_text(&self) -> Option<String> {
         let (shown, rest) = self.bytes.split_at(self.bytes.len().min(LINE_BYTES_MAX));
         let text = escape_controls(String::from_utf8_lossy(shown).trim_end());

@@ -10,7 +10,7 @@ const PREFIX: &str = "ETCD_ANNOUNCE_";
 /// The valid range of the TTL, the check interval and the check timeout, in seconds.
 pub(crate) const SECONDS: RangeInclusive<u64> = 1..=366 * 24 * 60 * 60;
 
-/// The valid stop delays, in seconds.
+/// The valid range of `stop-delay`, in seconds.
 pub(crate) const DELAYS: RangeInclusive<u64> = 0..=3600;
 
 /// The valid range of `check-failures` and `check-successes`.
@@ -22,11 +22,11 @@ pub(crate) enum Kind {
     Text,
     Api,
     Boolean,
-    /// A number in [`SECONDS`].
+    /// A duration in seconds, within the range `SECONDS`.
     Seconds,
     /// A number in [`DELAYS`].
     Delay,
-    /// A number in [`CHECKS`].
+    /// A count of health checks, within the range `CHECKS`.
     Checks,
 }
 

@@ -1,6 +1,7 @@
-//! Waits after a write or removal of the key, until the stop delay has passed and the followers have applied the change.
+//! Waits for load balancers to catch up after the announced key is written or removed.
 //!
-//! A follower is a hook that reads the key, typically to configure a load balancer.
+//! The wait lasts until `--stop-delay` has passed and all *followers* have applied the change. A
+//! follower is a hook that reads the key, typically to configure a load balancer.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -16,18 +17,20 @@ use crate::client::fleet::FleetError;
 use crate::fleet::report::{FollowerProgress, PendingFollower};
 use crate::host::stderr;
 
-/// The maximum wait for followers to apply an announcement of the key.
+/// The maximum wait, after the key is announced, for the hooks that watch it (such as a load
+/// balancer's) to apply the change.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum time that a stopping announcer waits for followers. Without a limit, it would
-/// deadlock if systemd has queued a follower's reload behind the stop job.
+/// The maximum time that a stopping announcer waits for the hooks that watch its key. The limit
+/// prevents a deadlock: systemd may queue such a hook's reload behind the announcer's stop job.
 pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The extra wait after the followers have confirmed a change, capped at the stop delay. It is
-/// needed because a reload command may return before the load balancer has switched backends.
+/// The extra wait after the load balancers' hooks have applied a change, because a reload command
+/// may return before the backends are switched. The wait never exceeds the stop delay.
 const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
-/// The timeout of one request for the followers' progress. A healthy member responds within a second.
+/// The timeout for asking a member which hooks have not yet applied a change of the announced key.
+/// A healthy member responds within a second.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The delay after a request that failed.
@@ -43,7 +46,8 @@ pub(super) enum Transition {
 #[derive(Clone, Copy)]
 struct UnsettledChange {
     transition: Transition,
-    /// The index or revision that followers must reach.
+    /// The index or revision of the change. The hooks that watch the key must apply the keys up to
+    /// this point.
     index: u64,
     made_at: Instant,
 }
@@ -54,9 +58,11 @@ pub(super) struct Settling<'a> {
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The time from which [`FOLLOWER_STOP_TIMEOUT`] is measured: the last change of the key, or the last sign of an outage.
+    /// The start of the timeout for load balancers' hooks ([`FOLLOWER_STOP_TIMEOUT`]). It is reset
+    /// when the announced key changes, and at each sign of an outage.
     follower_wait_started: Cell<Instant>,
-    /// Whether the wait for the followers has ended, so that only the stop delay is left.
+    /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
+    /// Only the `stop-delay` is then left to wait for.
     is_confirmed: Cell<bool>,
     /// Whether every follower that has yet to apply the change is failing.
     is_stuck: watch::Sender<bool>,
@@ -79,7 +85,8 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Starts waiting for followers to apply the change at `index`. Replaces any earlier wait.
+    /// Starts waiting until the hooks that read the key, such as a load balancer's hook, have
+    /// applied the change at `index`. Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
         let made_at = Instant::now();
         self.follower_wait_started.set(made_at);
@@ -102,7 +109,8 @@ impl<'a> Settling<'a> {
         self.change.borrow().is_some()
     }
 
-    /// Waits for each change of the key to settle, and then updates the status. Never returns.
+    /// After each write or removal of the service's key, waits for load balancers to apply it, and
+    /// then updates the announcer's status. Never returns.
     pub(super) async fn run<T>(&self) -> T {
         let mut changes = self.change.subscribe();
         loop {
@@ -116,7 +124,9 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Waits for the rest of the stop delay, and up to `limit` for the followers that are not failing.
+    /// Gives load balancers time to drop this instance before the announcer exits. Waits up to
+    /// `limit` for their hooks to apply the key's removal, ignoring failing hooks. Then waits for
+    /// the rest of the stop delay.
     pub(super) async fn wait_before_exit(&self, limit: Duration) {
         let Some(change) = *self.change.borrow() else {
             return;
@@ -181,9 +191,11 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Fetches the followers' progress, and retries until a member responds.
+    /// Fetches the progress of the hooks that watch the announced key, such as a load balancer's
+    /// hook. Retries until a member responds.
     ///
-    /// Returns `None` if the request is unsupported or denied. Only the stop delay applies in that case.
+    /// Returns `None` if the request is unsupported or denied. The announcer then waits only for
+    /// its configured stop delay.
     async fn fetch_progress(&self, index: u64) -> Option<FollowerProgress> {
         let Entry { api, key, .. } = self.entry;
         loop {

@@ -14,13 +14,16 @@ use crate::client::renewal::RenewalResponse;
 use crate::client::{Client, clean_key};
 use crate::fleet::renewal::{Renewal, RenewalReceipt};
 
-/// The number of direct renewals before retrying a server that does not support shared renewals, in case it was upgraded.
+/// The number of renewals to send directly if the server does not support batching. After that
+/// many, batching is tried again, in case the server was upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
-/// An announcer's state for renewing its key in the daemon's batch.
+/// An announcer's state for renewing its key through the local daemon, which batches the renewals
+/// of all announcers on the host.
 #[derive(Default)]
 pub(super) struct SharedRenewal {
-    /// The index of this announcer's last write, or `None` if the key must be read first.
+    /// The index of this announcer's last write or renewal. `None` if the announcer must send the
+    /// next renewal directly, instead of in the batch.
     index: Option<u64>,
     /// The id of the cluster in which `index` is valid. A restore changes the id.
     cluster_id: Option<String>,
@@ -48,7 +51,8 @@ impl SharedRenewal {
         self.due.take()
     }
 
-    /// Renews the key in the daemon's batch. Returns `None` if the announcer must renew the key directly.
+    /// Renews the key through the local daemon, which batches the renewals of all announcers on
+    /// this host. Returns `None` if the announcer must renew the key directly.
     pub(super) async fn renew(
         &mut self,
         client: &Client,
@@ -63,7 +67,9 @@ impl SharedRenewal {
         }
 
         match entry.limit(client, client.renew_shared(&renewal)).await? {
-            // Require the same cluster id: after a restore, the index may refer to another write and the watch must restart.
+            // Accept the renewal only if the cluster id is unchanged. After a restore from backup,
+            // the same index may belong to a different write, and the watch on the key must
+            // restart.
             Ok(RenewalResponse::Renewed(receipt)) if client.cluster_id() == self.cluster_id => {
                 let delay = Duration::from_millis(receipt.next_ms).min(entry.ttl / 3);
                 self.due = Some(Instant::now() + delay);
@@ -74,7 +80,8 @@ impl SharedRenewal {
                 self.renewals_to_skip = UNSUPPORTED_RENEWALS;
                 Ok(None)
             }
-            // Fall back to direct requests, which diagnose the failure and try the other members.
+            // Let the announcer renew the key itself. Unlike the daemon's batch, its own requests
+            // reveal the cause of the failure and try the other members.
             Ok(RenewalResponse::Renewed(_) | RenewalResponse::Refused) | Err(_) => Ok(None),
         }
     }

@@ -9,7 +9,7 @@ use crate::fleet::report::{AnnouncerFacts, CUT_OFF, Item, Items, Level, PendingF
 use crate::host::stderr::{self, escape_controls};
 use crate::host::systemd;
 
-/// The status that the concurrent parts of an announcer share.
+/// An announcer's status, shared by its concurrent tasks, such as the health check.
 pub(super) struct AnnouncerStatus<'a> {
     publisher: &'a Publisher,
     item: RefCell<Item>,
@@ -48,7 +48,8 @@ impl<'a> AnnouncerStatus<'a> {
         });
     }
 
-    /// Sets the state of a service that is withdrawn by a drain or a hook. A failing check only appears in the details.
+    /// Sets the reported state of a service that a drain or a hook has withdrawn. A failing health
+    /// check is mentioned in the details, but does not count as a problem.
     pub(super) fn set_kept_out(&self, state: &str, health: &Health) {
         let failure = match health {
             Health::Failing(reason) => Some(reason.to_string()),
@@ -111,7 +112,8 @@ impl<'a> AnnouncerStatus<'a> {
     fn update(&self, change: impl FnOnce(&mut Item)) {
         change(&mut self.item.borrow_mut());
 
-        // Clear `is_settling` while the cluster is unreachable, because a reboot would wait indefinitely for it to clear.
+        // While the cluster is unreachable, do not report the service as waiting for load balancers
+        // to pick it up. A reboot would wait indefinitely for that state to end.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
         self.publisher.set(Items {

@@ -13,7 +13,8 @@ use tokio::time::timeout;
 use crate::agent::unit::{UnitState, run_systemctl};
 use crate::fleet::report::StopCause;
 
-/// The timeout for asking systemd why the announcer is stopping. The query delays the removal of the key.
+/// The timeout for asking systemd why the announcer is stopping. It is short, because the query
+/// delays the removal of the announced key.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The reason why the announcer received a stop signal.
@@ -24,7 +25,7 @@ pub(super) enum StopTrigger {
     Shutdown,
     /// The service, or a unit that it is bound to, has crashed or exited.
     ServiceEnded,
-    /// systemd did not send the signal, or does not respond.
+    /// The stop signal did not come from systemd, or systemd does not respond.
     Unknown,
 }
 
@@ -55,7 +56,8 @@ impl StopTrigger {
     }
 }
 
-/// Classifies the stop of the unit `announcer`, from the output of `systemctl list-jobs` and the states of the units.
+/// Determines why systemd is stopping the unit `announcer`. `jobs` is the output of `systemctl
+/// list-jobs`, and `query` returns the state of a unit.
 async fn classify(
     announcer: &str,
     service: Option<&str>,

@@ -1,4 +1,5 @@
-//! An announced key in the v2 API. Each write is identified by its `createdIndex`, which renewals preserve.
+//! Announces a service with a v2 key. The announcer recognizes its own write by the key's
+//! `createdIndex`, which TTL renewals preserve.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ const NOT_FOUND: u16 = 404;
 /// The HTTP status codes for a missing key and for a failed compare-and-swap.
 const CHANGED: [u16; 2] = [NOT_FOUND, 412];
 
-/// The last write of this announcer.
+/// The result of this announcer's last attempt to write its key.
 #[derive(Clone, Copy)]
 enum Written {
     Never,
@@ -55,7 +56,8 @@ impl Key<'_> {
         Err(AnnounceFailure::Unavailable(why))
     }
 
-    /// Returns the node of a successful response, and records its indices.
+    /// Returns the node in a successful response. Also records the node's modification index and
+    /// the store's index.
     fn record_indices(&mut self, response: &Answer) -> Result<Node, AnnounceFailure> {
         let event = response.event();
         let node = event

@@ -1,4 +1,5 @@
-//! An announced key in the v3 API. Each write is identified by its lease, which no other key uses.
+//! Announces a service with a v3 key. The announcer recognizes its own write by the key's lease,
+//! which no other key uses.
 
 use std::sync::Arc;
 

@@ -34,29 +34,30 @@ const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The services that a hook withholds.
+/// The services that a hook keeps from being announced during its turn.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Selection {
-    /// The keys that must be withdrawn now, each qualified by its keyspace.
+    /// The announced keys that must be withdrawn now. A v3 key is written as `v3:KEY`.
     pub(crate) keys: Vec<String>,
     /// The names of services that must not be announced during the lease. A service that is already announced keeps its key.
     pub(crate) names: Vec<String>,
 }
 
-/// A guard for a hook's lease. Dropping it allows the services to be announced again.
+/// A guard that keeps a hook's services from being announced, by renewing a lease file. Dropping
+/// the guard allows them to be announced again.
 pub(crate) struct Withholding {
     /// The lease file, which a background task renews. `None` once the lease has ended, or on a host without a daemon.
     file: Arc<Mutex<Option<LeaseFile>>>,
 }
 
-/// The content of a lease file.
+/// The content of a lease file, with which a hook keeps services from being announced.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Lease {
     format: u32,
     pub(super) hook: String,
     pub(super) selection: Selection,
-    /// The deadline, in seconds of the monotonic clock.
+    /// The time at which announcers start to ignore this lease, in seconds on the monotonic clock.
     expires_at: u64,
 }
 
@@ -67,15 +68,15 @@ struct LeaseFile {
 }
 
 impl Withholding {
-    /// Writes a lease that keeps the selected services from being announced. Replaces any earlier
-    /// lease of this hook.
+    /// Writes a lease file that keeps the selected services from being announced. Replaces any
+    /// earlier lease of this hook.
     ///
-    /// A lease with an empty selection still tells announcers that a change is in progress. If they
-    /// are stopped meanwhile, they wait longer for an unreachable cluster.
+    /// A lease with an empty selection still tells announcers that a change is in progress. An
+    /// announcer that is stopped during the change then waits longer for an unreachable cluster.
     ///
     /// # Errors
     ///
-    /// The lease cannot be written, or other users can write its directory.
+    /// The lease file cannot be written, or other users can write to its directory.
     pub(crate) fn begin(client: &Client, hook: &str, selection: Selection) -> io::Result<Self> {
         match find_directory(client) {
             Some(directory) => Self::begin_in(directory, hook, selection),
@@ -102,11 +103,11 @@ impl Withholding {
         Ok(Self { file })
     }
 
-    /// Atomically replaces the set of withheld services.
+    /// Atomically replaces the set of services that must not be announced.
     ///
     /// # Errors
     ///
-    /// As [`Self::begin`].
+    /// As for [`Self::begin`].
     pub(crate) fn change(&self, selection: Selection) -> io::Result<()> {
         if let Some(file) = &mut *lock(&self.file) {
             file.selection = selection;
@@ -115,7 +116,8 @@ impl Withholding {
         Ok(())
     }
 
-    /// Leaves the lease to expire, so that the next process of this hook can take it over.
+    /// Stops renewing the lease file without removing it. The services stay withdrawn until the
+    /// lease expires, so that the hook can take the lease over after a restart.
     pub(crate) fn abandon(self) {
         *lock(&self.file) = None;
     }
@@ -136,7 +138,8 @@ pub(crate) fn release(client: &Client, hook: &str) {
     }
 }
 
-/// Returns whether the announcer of a service obeys leases. Announcers up to 0.3.0 do not.
+/// Returns whether the service's announcer obeys the lease files with which hooks suspend
+/// announcements. Announcers up to release 0.3.0 do not.
 pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
@@ -159,7 +162,8 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Lists the valid, unexpired leases, sorted by hook name.
+/// Reads the valid, unexpired lease files, sorted by hook name. A hook writes a lease file to keep
+/// services from being announced.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();
@@ -178,7 +182,8 @@ impl Lease {
         Duration::from_secs(self.expires_at.saturating_sub(read_monotonic_seconds()))
     }
 
-    /// Reads a lease file. Returns `None` if the file is invalid, untrusted or expired.
+    /// Reads a lease file. Returns `None` if it is invalid or expired, or if anyone but root and
+    /// this process's user can write it.
     fn read(path: &Path) -> Option<Self> {
         if path.extension()? != EXTENSION {
             return None;
@@ -212,7 +217,8 @@ impl LeaseFile {
             expires_at: read_monotonic_seconds() + LEASE_TTL.as_secs(),
         };
 
-        // Let every user read the lease, because an announcer may run with `User=`.
+        // Make the lease file world-readable, because an announcer may run as another user
+        // (systemd's `User=`).
         let path = to_path(&self.directory, &self.hook);
         create_directory(&self.directory)
             .and_then(|()| atomic_file::write_unsynced(&path, &to_json(&lease), 0o644))
@@ -226,7 +232,8 @@ impl LeaseFile {
     }
 }
 
-/// Renews a lease until its hook releases or abandons it.
+/// Periodically renews the lease file that keeps a hook's services from being announced. Returns
+/// once `file` holds `None`.
 async fn renew(file: Arc<Mutex<Option<LeaseFile>>>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;
@@ -256,7 +263,7 @@ fn create_directory(directory: &Path) -> io::Result<()> {
 }
 
 fn remove_lease(directory: &Path, hook: &str) {
-    // Ignore a failure, because the lease then expires.
+    // Ignore a failure, because a leftover lease is no longer renewed and expires by itself.
     let _ = fs::remove_file(to_path(directory, hook));
 }
 
@@ -276,7 +283,8 @@ fn is_protected(file: &fs::Metadata) -> bool {
 
 /// Returns whether a file was last modified before this boot.
 ///
-/// This compares its age with the uptime, because in a container the boot id differs between sandboxed and other units.
+/// Compares the file's age with the uptime. Comparing boot IDs would not work in a container, where
+/// sandboxed units see a different boot ID than other units.
 fn predates_boot(file: &fs::Metadata) -> bool {
     let age = file.modified().ok().and_then(|time| time.elapsed().ok());
     age.is_some_and(|age| age.as_secs() > read_monotonic_seconds())

@@ -19,13 +19,14 @@ use crate::host::atomic_file::{self, Attributes};
 use crate::host::target::{Missing, open_target};
 use crate::util::user_file;
 
-/// The permissions of a rendered file whose template sets no `mode`. A new host would use the same default.
+/// The permissions of a rendered file whose template sets no `mode`. A hook on a real host uses the
+/// same default for a new file.
 const DEFAULT_MODE: u32 = 0o644;
 
 /// A hook that `etcdctl render` has loaded from a file or a key.
 pub(crate) struct CheckoutHook {
     pub(crate) hook: Hook,
-    /// The base of relative `source` paths.
+    /// The directory against which the templates' relative `source` paths are resolved.
     pub(crate) directory: PathBuf,
 }
 
@@ -42,7 +43,8 @@ pub(crate) enum CheckoutError {
     InvalidKey(String, KeyHookError),
     #[error("cannot write {0}: {1}")]
     Write(PathBuf, io::Error),
-    /// The check command failed for this rendered file, with this outcome.
+    /// A template's check command failed. Holds the rendered file's path, and how the command
+    /// ended.
     #[error("the check of {0} {1}")]
     Check(PathBuf, String),
 }
@@ -89,7 +91,8 @@ impl CheckoutHook {
         Ok(paths)
     }
 
-    /// Runs the per-file checks on the `paths` that [`Self::write`] has returned, until one fails.
+    /// Runs each template's `check` command on its rendered file, and stops at the first failure.
+    /// `paths` is the result of [`Self::write`].
     pub(crate) async fn check(
         &self,
         name: &str,
@@ -144,7 +147,8 @@ fn write_below(root: &Path, template: &Template, text: &str) -> io::Result<PathB
     let target = open_target(root, &template.dest, Missing::Created)?;
     let target = target.ok_or(io::ErrorKind::NotFound)?;
 
-    // Drop setuid and setgid, which would grant the rights of the wrong user.
+    // Drop setuid and setgid, because this copy belongs to the current user instead of the
+    // template's `owner`.
     let mode = template.mode.unwrap_or(DEFAULT_MODE) & 0o777;
     atomic_file::remove_if_exists(&target)?;
     atomic_file::create(&target, text.as_bytes(), Attributes::from_mode(mode))?;

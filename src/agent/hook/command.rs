@@ -85,10 +85,8 @@ pub(super) struct Input {
 /// The reason why a command cannot currently be executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandMissing {
-    /// The file exists and is not executable.
     #[error("command {0} is not executable")]
     NotExecutable(String),
-    /// No file of this name was found.
     #[error("command {0} not found")]
     NotFound(String),
 }
@@ -130,10 +128,8 @@ impl CommandSpec {
     }
 }
 
-/// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// The command exited with this code.
     Exited(i32),
     /// The command was killed by a signal that this process did not send.
     Signalled(i32),
@@ -141,12 +137,14 @@ pub(crate) enum Outcome {
     TimedOut(Duration),
     /// The command was terminated because this process is stopping.
     Stopped,
-    /// The command could not be started.
-    NotStarted { found: bool, cause: String },
+    /// The command could not be started. `found` tells whether its program exists.
+    NotStarted {
+        found: bool,
+        cause: String,
+    },
 }
 
 impl Outcome {
-    /// Returns whether the command exited with code 0.
     pub(super) fn is_success(&self) -> bool {
         *self == Self::Exited(0)
     }
@@ -317,7 +315,8 @@ async fn sleep(timeout: Option<Duration>) {
     }
 }
 
-/// Terminates a command and its process group. Returns an outcome only if the command still exited successfully.
+/// Terminates a command and its process group. Returns the outcome if the command exited with code
+/// 0 despite the signal, and `None` otherwise.
 async fn terminate(
     child: &mut Child,
     group: Option<Pid>,

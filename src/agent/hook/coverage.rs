@@ -32,8 +32,8 @@ impl Coverage {
         !matches!(self, Self::Whole | Self::Prefix)
     }
 
-    /// Returns which keys are unreadable, in the form that rollouts use, or `None` if all keys are
-    /// readable.
+    /// Returns which part the listing may lack: the watched key itself, or keys below it. Returns
+    /// `None` if the listing is complete.
     pub(super) fn to_gap(self) -> Option<Gap> {
         match self {
             Self::Whole => None,
@@ -93,7 +93,7 @@ impl Coverage {
     }
 }
 
-/// Returns whether a v2 key certainly does not exist.
+/// Returns true only if a linearizable read confirms that the v2 key does not exist.
 async fn is_gone(client: &Client, key: &str) -> Result<bool, Error> {
     let get = Get {
         quorum: true,

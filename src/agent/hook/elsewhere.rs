@@ -1,4 +1,5 @@
-//! Hints for a hook that finds no keys. Looks for them in the other keyspace, and with the leading slash added or removed.
+//! Produces hints for a hook that finds no keys. It looks for the keys in the other keyspace (v2 or
+//! v3), and with their leading slash added or removed.
 
 use std::time::Duration;
 
@@ -28,7 +29,8 @@ pub(crate) async fn find_if_empty(
     }
 }
 
-/// Returns a warning if keys exist in the other keyspace, or with the leading slash added or removed.
+/// Looks for keys that the hook was probably meant to watch, and returns a warning if any exist.
+/// Tries the watched key in the other keyspace, and with its leading slash added or removed.
 pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<String>, ReadError> {
     let name = subject.key.trim_start_matches('/');
     let absolute = format!("/{name}");

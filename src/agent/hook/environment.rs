@@ -7,7 +7,7 @@ use crate::client::watch::Change;
 use crate::client::{Client, Node};
 use crate::cluster::Address;
 
-/// The longest variable that Linux accepts, its name included, in bytes.
+/// The maximum size of an environment variable on Linux, in bytes, including its name.
 const VARIABLE_BYTES_MAX: usize = (128 << 10) - 2;
 
 /// The environment variables to set or unset for one run of a command.

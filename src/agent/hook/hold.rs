@@ -24,13 +24,15 @@ pub(crate) enum AcceptError {
 }
 
 impl Hold {
-    /// Returns whether `etcdctl hook accept` has approved the new cluster. `state` is the path of the hook's state file.
+    /// Returns whether an operator has run `etcdctl hook accept` to let the hook use the cluster
+    /// that replaced its old cluster. `state` is the path of the hook's state file.
     pub(super) fn is_accepted(&self, state: &Path) -> bool {
         fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)
     }
 }
 
-/// Records in the hook's status whether it is on hold, and logs any change. `state` is the path of its state file.
+/// Records in the hook's status whether it is paused because a replacement cluster lacks its keys,
+/// and logs any change. `state` is the path of the hook's state file.
 pub(super) fn report(
     hold: Option<&Hold>,
     name: &str,
@@ -39,7 +41,8 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // Clear the index, because it belongs to the previous cluster.
+        // Clear the index. A hold means that the cluster was replaced, so the index refers to the
+        // previous cluster.
         if hold.is_some() {
             status.index = None;
         }
@@ -47,7 +50,8 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // Ignore errors: a leftover file only accepts a cluster that the operator has already accepted.
+        // Remove the marker file with which the operator accepted the new cluster. Ignore errors,
+        // because a leftover marker applies to no other cluster.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");
@@ -68,8 +72,10 @@ pub(super) fn report(
     }
 }
 
-/// Releases the named hooks from their hold, so that they apply the new cluster's keys. An empty `names` selects all held
-/// hooks in the state `directory`. Returns the names of the released hooks.
+/// Resumes hooks that are on hold because the cluster was replaced, so that they apply the new
+/// cluster's keys. Returns the names of the resumed hooks.
+///
+/// An empty `names` selects all hooks in the state `directory` that are on hold.
 pub(crate) fn accept_cluster(
     directory: &Path,
     names: &[String],

@@ -13,13 +13,15 @@ use crate::client::error_code::NOT_FOUND;
 use crate::client::watch::Change;
 use crate::client::{Client, Error, Get, Node, Request};
 
-/// The maximum number of reads from a lagging member. If it is still behind, its store is treated as replaced.
+/// The maximum number of reads from a member that has not reached the expected index. If the member
+/// is still behind after the last read, the hook assumes that the store was replaced.
 const READS_MAX: usize = 5;
 
 /// The delay before reading from a lagging member again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Lists the subject's keys. In v2, waits a few seconds for a lagging store to reach index `at_least`.
+/// Lists the watched keys. In v2, waits a few seconds for a lagging member to reach index
+/// `at_least`.
 ///
 /// # Errors
 ///
@@ -36,7 +38,7 @@ pub(super) async fn read(
         return Ok(listing);
     }
 
-    // Do not retry in v3: the read is linearizable, so it cannot be stale.
+    // Ignore `at_least` in v3, because the read is linearizable and cannot be stale.
     Ok(Listing::from_range(v3::read(client, subject, 0).await?))
 }
 
@@ -66,7 +68,8 @@ pub(super) async fn read_tree(
     Ok((index, node, coverage))
 }
 
-/// Returns the store's index and the subject's v2 node, if it exists. Retries a few times while the index is below `at_least`.
+/// Reads the watched v2 key. Returns the store's index, and the key's node if it exists. Retries a
+/// few times while the index is below `at_least`.
 ///
 /// # Errors
 ///

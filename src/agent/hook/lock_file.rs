@@ -23,8 +23,9 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
         let metadata = file.metadata().map_err(TryLockError::Error)?;
         let locked = file.try_lock();
 
-        // Releases up to 0.3.0 created world-readable files. Replace such a file, because a new mode would not affect
-        // descriptors that are already open. Do so only once, because some file systems ignore modes.
+        // Replace a lock file that other users can open, as releases up to 0.3.0 created. `chmod`
+        // is not enough, because it does not affect descriptors that are already open. Replace the
+        // file only once, because some file systems ignore modes.
         let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
         let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
 
@@ -51,7 +52,8 @@ fn is_held_by_reader(file: &Metadata) -> bool {
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let processes = list(Path::new("/proc")).filter(|entry| !entry.path().is_symlink());
 
-    // Classify descriptors by the mode of their `/proc` symlink, which reflects how the file was opened.
+    // Separate writers from readers. A descriptor's `/proc` symlink has the write bit only if the
+    // file was opened for writing.
     let (writers, readers): (Vec<Metadata>, Vec<Metadata>) = processes
         .flat_map(|process| list(&process.path().join("fd")))
         .filter(|descriptor| has_file_at(&descriptor.path(), file))

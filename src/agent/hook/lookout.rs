@@ -1,6 +1,9 @@
-//! Warns in the log and the hook's status when a running hook misses keys: they are unreadable,
-//! have unusable names, or are misplaced. A misplaced key is in the other keyspace (v2 or v3), or
-//! differs by a leading slash.
+//! Warns in the log and in the hook's status when a running hook cannot see some keys. The possible
+//! causes are:
+//!
+//! - The hook may not read the keys.
+//! - The keys have names that the hook cannot use.
+//! - The keys are in the other keyspace (v2 or v3), or differ by a leading slash.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,11 +22,13 @@ use super::subject::Subject;
 use crate::client::Client;
 use crate::util::backoff::Backoff;
 
-/// The backoff range between searches for misplaced keys, while a hook finds no keys of its own.
+/// The initial delay between searches for keys in the wrong keyspace or with the wrong leading
+/// slash. The searches run while a hook finds no keys.
 const SEARCH_AFTER: Duration = Duration::from_secs(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// A monitor that warns about a hook's unreadable, unusable or misplaced keys. Dropping it aborts its background task.
+/// A monitor that warns when a hook misses keys, for example because they are unreadable or in the
+/// other keyspace. Dropping the monitor aborts its background task.
 pub(super) struct Lookout {
     reporter: Reporter,
     is_empty: watch::Sender<bool>,
@@ -40,7 +45,9 @@ struct Reporter {
 }
 
 impl Lookout {
-    /// Clears the hook's previous warnings and spawns the search for misplaced keys. Must be called in a `LocalSet`.
+    /// Clears the hook's previous warnings. Then starts a background search for keys that the hook
+    /// misses because they are in the other keyspace, or differ by a leading slash. Must be called
+    /// in a `LocalSet`.
     pub(super) fn start(
         name: Option<&str>,
         subjects: Vec<Subject>,
@@ -70,7 +77,8 @@ impl Lookout {
         }
     }
 
-    /// Records whether the hook appears to have no keys, which starts or stops the search for misplaced keys.
+    /// Records whether the hook appears to have no keys. While it has none, a background task looks
+    /// for them in the other keyspace and with a different leading slash.
     pub(super) fn set_empty(&self, is_empty: bool) {
         self.is_empty
             .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
@@ -81,12 +89,13 @@ impl Lookout {
         self.set_unreadable(coverage.describe(&self.reporter.subjects[0]));
     }
 
-    /// Reports the warning about keys that the user may not read.
+    /// Sets the warning that the hook's user may not read some watched keys. `None` clears the
+    /// warning.
     pub(super) fn set_unreadable(&self, text: Option<String>) {
         self.reporter.warn(|status| &mut status.unreadable, text);
     }
 
-    /// Reports the number of v3 keys whose names the hook cannot use.
+    /// Reports the number of v3 keys that the hook skips because their names are unusable.
     pub(super) fn set_omitted(&self, count: usize) {
         self.reporter.update(|status| status.omitted_keys = count);
     }
@@ -99,8 +108,9 @@ impl Drop for Lookout {
 }
 
 impl Reporter {
-    /// Searches periodically for misplaced keys while the hook has no keys. Tries the other
-    /// keyspace, and the key with its leading slash added or removed.
+    /// While the hook finds no keys, periodically checks whether they were written to the wrong
+    /// place. Looks in the other keyspace, and under the watched key with its leading slash added
+    /// or removed.
     async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
         while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
             let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
@@ -125,8 +135,8 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Limit the rate of searches, because a directory that serves as a work queue becomes
-            // empty very often.
+            // Pause before searching for misplaced keys again. A search starts whenever the watched
+            // directory becomes empty, which happens very often in a work queue.
             sleep(SEARCH_AFTER).await;
         }
     }

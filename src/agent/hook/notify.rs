@@ -1,5 +1,5 @@
-//! Reporting the status of all watches of this process: to systemd, if it started the process with Type=notify,
-//! to the status files, and to the daemon of this host.
+//! Reports the status of this process's hooks to the status files and to the local daemon. Also
+//! reports it to systemd, if the process runs in a unit with `Type=notify`.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -17,13 +17,14 @@ use crate::util::tick::aligned_interval;
 /// The delay before an urgent status change is reported, so that a burst of changes shares one report.
 const URGENT_REPORT_DELAY: Duration = Duration::from_millis(20);
 
-/// The time between two regular reports.
+/// The interval at which the hooks' status is reported if nothing urgent has changed.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// The placeholder hook name under which `exec-watch` records its status.
 pub(super) const EXEC_WATCH: &str = "";
 
-/// The status of all watches of this process.
+/// The reporter that publishes the status of this process's hooks to systemd, the status files and
+/// the local daemon.
 pub(super) struct Notify {
     /// The watches that have not started.
     missing: RefCell<BTreeSet<String>>,
@@ -34,14 +35,15 @@ pub(super) struct Notify {
     directory: Option<PathBuf>,
     /// The last status line that systemd was sent.
     sent: RefCell<String>,
-    /// The publisher of the status to this host's daemon; `None` for `exec-watch`.
+    /// The publisher that sends the hooks' status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
     /// The signal to report early, for example when a service announcer is waiting for a hook's progress.
     urgent_change: tokio::sync::Notify,
 }
 
 impl Notify {
-    /// Creates a reporter for the named watches, with status files in `directory`.
+    /// Creates a status reporter for the named hooks. It writes their status files to `directory`,
+    /// if one is given.
     pub(super) fn new(names: impl Iterator<Item = String>, directory: Option<&Path>) -> Self {
         Self {
             missing: RefCell::new(names.collect()),
@@ -74,8 +76,9 @@ impl Notify {
         }
     }
 
-    /// Records that a watch has finished starting, which means that it knows its start index (and
-    /// so cannot miss a change) or has failed. Sends `READY=1` to systemd after the last watch.
+    /// Records that a watch has finished starting: either it knows its start index and so cannot
+    /// miss a change, or it has failed. Sends `READY=1` to systemd once all watches have finished
+    /// starting.
     pub(super) fn mark_started(&self, name: &str) {
         let mut missing = self.missing.borrow_mut();
         if missing.remove(name) && missing.is_empty() {

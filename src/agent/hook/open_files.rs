@@ -5,8 +5,9 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The number of file descriptors reserved for a spawn and for concurrent file writes. The original
-/// limit is restored during a spawn only if it leaves this many descriptors free.
+/// The number of file descriptors to keep free for spawning a command and for concurrent file
+/// writes. A command gets the original, lower open-file limit only if this process has that many
+/// descriptors free under it.
 const SPARE: rlim_t = 256;
 
 /// The soft limit before it was raised.
@@ -22,11 +23,15 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` under the original open-file limit, because a high limit harms some programs: `select` fails above
-/// 1024 descriptors, and closing every possible descriptor is slow.
+/// Calls `spawn` under the original open-file limit. A high limit harms some programs: `select`
+/// fails above 1024 descriptors, and closing every possible descriptor is slow.
 ///
-/// The limit of this process is lowered temporarily, if enough descriptors are free. (`pre_exec` would need unsafe code, and
-/// a wrapper program would hide spawn errors.) Calls cannot race, because all commands are spawned on one thread.
+/// The child inherits the limit, so this process lowers its own limit during the call, provided
+/// that enough descriptors stay free. Calls cannot race, because all commands are spawned on one
+/// thread.
+///
+/// Setting the limit only in the child would need either `pre_exec`, which is unsafe, or a wrapper
+/// program, which would hide spawn errors.
 pub(super) fn with_original_limit<T>(spawn: impl FnOnce() -> T) -> T {
     let is_lowered = lower_limit().is_some();
     let child = spawn();

@@ -43,10 +43,11 @@ pub(crate) struct Plan {
     pub(crate) state: Option<PathBuf>,
 }
 
-/// The action after the last failed attempt of a command.
+/// The action to take when a command has failed and has no retries left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OnFailure {
-    /// Continue, unless the command cannot be started, which ends the watch with exit code 1 as in etcd 0.4.
+    /// No action is configured. Continue after a failure, but exit with code 1 if the command
+    /// cannot be started, as etcd 0.4 does.
     Unset,
     /// Print the failure and continue.
     Continue,
@@ -76,11 +77,13 @@ impl HookPlan {
         Self::new(name, &hook, hooks.path(), state)
     }
 
-    /// Builds the plan of a hook whose file is in `directory` and whose state file is in `state`.
+    /// Builds the runtime settings of a hook. `directory` contains the hook file, and `state` is
+    /// the directory for its state file.
     ///
     /// # Errors
     ///
-    /// [`PlanError::User`] if it names an unknown user, or one that this process may not run commands as.
+    /// [`PlanError::User`] if the hook names an unknown user, or a user that this process may not
+    /// run commands as.
     pub(super) fn new(
         name: &str,
         hook: &Hook,

@@ -94,7 +94,8 @@ impl ReadError {
         }
     }
 
-    /// Returns whether the API has refused the request.
+    /// Returns whether a member has rejected the request, as opposed to a failure such as a lost
+    /// connection.
     pub(super) fn is_refusal(&self) -> bool {
         match self {
             Self::Client(error) => matches!(error, client::Error::Api(_)),

@@ -118,8 +118,8 @@ pub(crate) async fn run_hooks(
         () = keep_leaving(&state, &client, &wake, print) => Ok(()),
     };
 
-    // Unregister from the rollouts of removed hooks now, because the service may never run again: a cloud-config stops it
-    // after removing the last hook.
+    // Unregister removed hooks from their rollouts before exiting, because the hook service may
+    // never run again. A cloud-config that removes the last hook also stops the service.
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
@@ -144,7 +144,8 @@ fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, p
     }
 }
 
-/// Reports the hooks whose files were removed while the service was down, so that rollouts stop waiting for them.
+/// Reports the hooks whose files were removed while `etcd-hooks.service` was not running, so that
+/// rollouts stop waiting for them.
 async fn report_removed(set: &HookSet, client: &Arc<Client>) {
     let mut hooks = status::read_all(&set.state).unwrap_or_default();
     hooks.retain(|name, hook| hook.is_removed(name));
@@ -196,7 +197,7 @@ impl RunningHook {
 
 struct Service {
     set: HookSet,
-    /// Whether the error of a hook ends the process.
+    /// Whether the whole process exits when a hook ends with an error.
     is_single: bool,
     connection: Connection,
     /// The connection for hooks defined in keys. It uses only endpoints that prove the server's
@@ -212,7 +213,8 @@ struct Service {
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
-    /// Wakes the background task that unregisters this host from obsolete rollouts.
+    /// The signal that wakes the task which unregisters this host from rollouts that its hooks no
+    /// longer use.
     leaving: Rc<tokio::sync::Notify>,
 }
 
@@ -424,8 +426,8 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether a removed hook is still stopping and writes one of the same files as `hook`,
-    /// as happens after a rename. If so, `hook` must wait. Applies only to hooks defined in keys.
+    /// Returns whether `hook` must wait for a removed hook that is still stopping, because both
+    /// write the same file. This happens after a rename. Applies only to hooks defined in keys.
     fn awaits_files(&self, hook: &Hook) -> bool {
         let mut busy = self
             .running

@@ -14,10 +14,10 @@ use super::schema::file::Hook;
 use super::subject::Api;
 use crate::util::tick::aligned_interval;
 
-/// The interval at which hook files are polled.
+/// The interval between checks for changed hook files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The hooks that a process runs.
+/// The selection of hooks that this process runs, and the directories that they use.
 pub(crate) struct HookSet {
     /// The directory of the hook files.
     pub(crate) directory: PathBuf,
@@ -34,7 +34,6 @@ pub(crate) struct LoadedHook {
 }
 
 impl LoadedHook {
-    /// Returns whether the hook reads its keys through the v2 or the v3 API.
     pub(crate) fn api(&self) -> Api {
         self.hook.api
     }
@@ -68,9 +67,9 @@ pub(super) struct Changes {
     directory: PathBuf,
     hangup: Signal,
     clock: Interval,
-    /// The signature of the hook files at the last reload.
+    /// The name, inode, ctime and size of each hook file at the last reload.
     read: Vec<String>,
-    /// The signature of the hook files at the last poll.
+    /// The name, inode, ctime and size of each hook file at the last poll, for detecting edits.
     last: Vec<String>,
 }
 

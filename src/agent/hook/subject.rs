@@ -8,7 +8,8 @@ pub(crate) use crate::api::Api;
 /// The maximum number of path segments in a key, as in the v2 tree.
 pub(super) const DEPTH_MAX: usize = 128;
 
-/// The key or subtree that a watch follows. A state file is valid for only one subject.
+/// The key or subtree that a watch follows. A watch's state file cannot be reused with a different
+/// `Subject`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Subject {
     pub(crate) api: Api,
@@ -45,7 +46,9 @@ impl fmt::Display for Subject {
 }
 
 impl Api {
-    /// Normalizes a user-supplied key, removing trailing slashes. Returns `None` for a v3 key that is not a clean path.
+    /// Normalizes a user-supplied key, removing trailing slashes. Returns `None` for a v3 key that
+    /// is not a valid path, such as `a//b` or `a/../b`.
+    ///
     /// Only v2 keys gain a leading slash, because `a` and `/a` are different keys in v3.
     pub(crate) fn to_key(self, text: &str) -> Option<String> {
         match (self, text.trim_end_matches('/')) {

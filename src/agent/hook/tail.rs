@@ -43,7 +43,8 @@ impl OutputTail {
         text[by_lines.max(by_bytes)..].to_owned()
     }
 
-    /// Copies a pipe to `sink` until it is closed, or shortly after the command has ended.
+    /// Copies data from `pipe` to `sink`. Returns when the pipe is closed, or shortly after the
+    /// command has ended.
     pub(super) async fn relay(
         &self,
         pipe: Option<impl AsyncRead + Unpin + TryInto<Stdio, Error = io::Error>>,

@@ -18,7 +18,7 @@ use crate::client::Client;
 /// The delay before restarting a hook after an error, such as an unusable state file or a refused watch.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A cluster client, and the key subscriptions that state hooks share over it.
+/// A cluster client, and the key subscriptions that all state hooks using this client share.
 #[derive(Clone)]
 pub(super) struct Connection {
     pub(super) client: Arc<Client>,
@@ -34,19 +34,20 @@ impl Connection {
     }
 }
 
-/// The settings and shared service handles needed to run one hook.
 pub(super) struct HookTask {
     pub(super) name: String,
     pub(super) plan: HookPlan,
     pub(super) is_from_key: bool,
-    /// Whether this is the only hook that was requested by name, so that its error ends the process.
+    /// Whether the user named exactly one hook to run. If so, an error in the hook ends the
+    /// process.
     pub(super) is_single: bool,
     pub(super) directory: PathBuf,
     pub(super) state: PathBuf,
     pub(super) connection: Connection,
     pub(super) stage: watch::Receiver<Stage>,
     pub(super) notify: Rc<Notify>,
-    /// Wakes the background task that unregisters this host from obsolete rollouts.
+    /// The signal that wakes the background task which unregisters this host from obsolete
+    /// rollouts.
     pub(super) leaving: Rc<tokio::sync::Notify>,
     pub(super) print: PrintLine,
 }
@@ -61,8 +62,9 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // An edited hook inherits its previous definition's rollout and rollback settings until it succeeds.
-                // It has now succeeded, so restart it with its own settings, and leave any obsolete rollout.
+                // An edited hook runs with its previous definition's rollout and rollback settings,
+                // and exits with 0 once it has succeeded. Loop to restart it with its own settings,
+                // and unregister the host from any obsolete rollout.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

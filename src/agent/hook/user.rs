@@ -8,7 +8,7 @@ use nix::unistd::{geteuid, getuid};
 
 use crate::host::atomic_file::Owner;
 
-/// A user of this host.
+/// A Unix account that a hook's commands can run as.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct User {
     pub(super) name: String,
@@ -25,11 +25,9 @@ pub(crate) struct User {
 pub(crate) enum UserError {
     /// The user database cannot be read.
     Lookup(String, Errno),
-    /// No user has this name.
     NotFound(String),
-    /// No group has this name.
     GroupNotFound(String),
-    /// This process may not change its user.
+    /// Running a command as the named user requires root, and this process is not root.
     NotRoot(String),
 }
 
@@ -51,8 +49,9 @@ impl User {
     ///
     /// # Errors
     ///
-    /// [`UserError::Lookup`] if the user database cannot be read; [`UserError::NotFound`] if it has no such
-    /// user; [`UserError::NotRoot`] if it is another user and this process is not root's.
+    /// - [`UserError::Lookup`]: the user database cannot be read.
+    /// - [`UserError::NotFound`]: the user does not exist.
+    /// - [`UserError::NotRoot`]: this process runs neither as that user nor as root.
     pub(super) fn find(name: &str) -> Result<Self, UserError> {
         let found = nix::unistd::User::from_name(name)
             .map_err(|error| UserError::Lookup(name.to_owned(), error))?

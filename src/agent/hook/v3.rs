@@ -25,7 +25,7 @@ pub(super) struct Range {
     /// The number of keys in the raw byte range, including siblings such as `/a-b` when the hook watches `/a`.
     pub(super) count: usize,
     pub(super) coverage: Coverage,
-    /// Whether it is certain that permissions hide none of the hook's keys.
+    /// Whether the hook is known to have read permission for all of its keys.
     pub(super) is_whole: bool,
 }
 
@@ -56,7 +56,8 @@ impl Warnings {
     }
 }
 
-/// Returns whether `key` is the watched key or a descendant. The byte range for `/a` also contains siblings like `/a-b`.
+/// Returns whether `key` is the watched key or a descendant. This filter is needed because the
+/// watched byte range for `/a` also contains siblings such as `/a-b`.
 pub(super) fn is_within(subject: &Subject, key: &[u8]) -> bool {
     let rest = key.strip_prefix(subject.key.trim_end_matches('/').as_bytes());
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(b"/"))
@@ -72,7 +73,8 @@ pub(super) fn to_text<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k 
     text
 }
 
-/// Returns whether a key has a NUL, which no environment variable can hold; warns if so.
+/// Returns whether `key` contains a NUL byte. If so, adds a warning, because the key cannot be
+/// passed in an environment variable.
 pub(super) fn has_nul(key: &str, warnings: &mut Warnings) -> bool {
     let has_nul = key.contains('\0');
     if has_nul {
@@ -84,7 +86,8 @@ pub(super) fn has_nul(key: &str, warnings: &mut Warnings) -> bool {
     has_nul
 }
 
-/// Returns `key` as text if it is a clean UTF-8 path. Otherwise adds a warning and returns `None`.
+/// Returns `key` as text if it is UTF-8 and a normalized path (see `is_clean`). Otherwise adds a
+/// warning and returns `None`.
 pub(super) fn to_path<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k str> {
     let path = str::from_utf8(key).ok().filter(|key| is_clean(key));
     if path.is_none() {
@@ -146,7 +149,8 @@ pub(super) async fn count_if_unwritten(
         Coverage::Prefix | Coverage::Below | Coverage::Part => below,
     };
 
-    // Check for writes and count in one request: the revision filter affects the returned keys, but not the count.
+    // Use one request both to detect newer writes and to count the keys. This works because
+    // `min_mod_revision` filters the returned keys, but not the count.
     let request = RangeRequest {
         revision: revision.try_into().unwrap_or(i64::MAX),
         min_mod_revision: (known + 1).try_into().unwrap_or(i64::MAX),
@@ -242,8 +246,8 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 /// Polls until the user's readable range differs from `known`, then returns an error that ends the
 /// watch. Polling is needed because the server does not end a watch when a permission is granted.
 ///
-/// If `known` is `Whole` or `Prefix`, one check that finds no difference is enough. The future then
-/// never completes.
+/// If the user already has the usual access (`Whole` or `Prefix`), polling stops after the first
+/// check that finds no difference, and the future never completes.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
@@ -277,7 +281,8 @@ pub(super) struct RunningWatch {
     subject: Subject,
     watch: Watch,
     pub(super) coverage: Coverage,
-    /// A future that yields an error when the user's readable range changes, to end the watch.
+    /// A future that ends the watch with an error when the range of keys that the user may read has
+    /// changed.
     outdated: BoxFuture<'static, Error>,
 }
 
@@ -335,7 +340,7 @@ impl RangeWatch {
         }))
     }
 
-    /// Returns the next item, as [`Watch::next`] does. Cancel safe.
+    /// Waits for the next watch event, connecting first if necessary. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<WatchEvent, Error> {
         loop {
             *self = match self {

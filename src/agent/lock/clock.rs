@@ -7,7 +7,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// The longest single sleep, which bounds the time to notice that the host has resumed from suspend.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Returns the time since the boot.
+/// Returns the time since boot, including any time for which the host was suspended.
 pub(super) fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }

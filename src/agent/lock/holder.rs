@@ -30,11 +30,12 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 /// The time for a command to end after SIGTERM when its host is drained. The lock is renewed meanwhile.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(30);
 
-/// A watchdog script that kills the command's process group (`$1`) if this process dies. The script
-/// detects that as EOF on its stdin. On a normal exit, this process sends it a line first.
+/// A watchdog script that kills the command's process group (`$1`) if `etcdctl` dies. The script
+/// detects the death as EOF on its stdin. Before a normal exit, `etcdctl` sends it a line, so that
+/// it kills nothing.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
-/// A running command, with all processes of its group.
+/// The command that runs while the lock is held, with all processes in its process group.
 pub(super) struct Holder {
     group: Pid,
     terminal: Option<Terminal>,
@@ -43,7 +44,7 @@ pub(super) struct Holder {
     code: Option<i32>,
     /// Whether the process group was stopped for using the terminal, and is waiting to become the foreground group.
     wants_terminal: bool,
-    /// Whether a signal was passed on to the group.
+    /// Whether this process has forwarded a signal to the command's process group.
     is_signalled: bool,
     /// Whether the command died of a SIGINT that this process did not send.
     is_interrupted: bool,
@@ -80,7 +81,8 @@ impl Holder {
     }
 
     fn start(words: &[OsString], index: u64) -> Result<Self, LockError> {
-        // Adopt orphans in order to reap them, because zombies keep the group alive and a container may have no init.
+        // Adopt the command's orphaned processes in order to reap them. As zombies they would keep
+        // the process group alive, and a container may have no init process that reaps them.
         let _ = set_child_subreaper(true);
 
         let mut words = words.iter();
@@ -121,7 +123,8 @@ impl Holder {
         Err(LockError::Drained(reason))
     }
 
-    /// Sends SIGTERM, and SIGKILL if the group is not empty after `grace`.
+    /// Sends SIGTERM to the command's process group. Sends SIGKILL if any process remains after
+    /// `grace`.
     async fn terminate(&mut self, grace: Duration, signals: &mut Signals) {
         for (signal, limit) in [(SIGTERM, grace), (SIGKILL, KILL_AFTER)] {
             self.send(signal);

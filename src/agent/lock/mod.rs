@@ -36,8 +36,8 @@ pub(crate) use tie::{Contender, Turn};
 /// The base of the exit code for a command killed by a signal. As in a shell, the signal number is added.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The time to keep waiting for the creation of the queue node after a signal, so that the node can
-/// be removed before exiting.
+/// The time to wait, after a signal, for a pending request that creates this process's key in the
+/// lock's queue. The key can then be removed before the process exits.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
 /// The maximum time spent checking whether this host is drained after the lock is granted.
@@ -87,7 +87,8 @@ impl Job<'_> {
         let mut node = tokio::select! {
             node = &mut creating => node?,
             signal = signals.next() => {
-                // Wait for the node and remove it, because an abandoned node would block the queue until it expires.
+                // Let the request that creates the queue node finish, and then remove the node. An
+                // abandoned node would block the lock until its TTL expires.
                 if let Some(Ok(node)) = clock::timeout(CREATE_GRACE, creating).await {
                     node.release().await;
                 }

@@ -13,13 +13,13 @@ use crate::client::{self, Client, Delete, Error, Fault, Get, Node, Put, Request}
 use crate::config::hostname;
 use crate::host::stderr;
 
-/// The time for a command to end after SIGTERM when its lock is lost; then it gets SIGKILL.
+/// The grace period between SIGTERM and SIGKILL for a command whose lock was lost.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 
 /// The delay before retrying a failed request.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The delay after a watch that failed.
+/// The delay before restarting a failed watch.
 const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The total timeout for creating a node. It is long enough to outlast a leader election.
@@ -34,7 +34,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The error codes that mean our node is gone: the key is missing, or has a different value.
 const GONE: [u64; 2] = [NOT_FOUND, COMPARE_FAILED];
 
-/// A node in the queue of a lock, which is renewed until it is released.
+/// This process's key in the queue of a lock. The key's TTL is renewed until the key is released.
 pub(super) struct QueueNode<'c> {
     client: &'c Client,
     directory: String,
@@ -160,7 +160,9 @@ impl<'c> QueueNode<'c> {
                 if now() < self.deadline - self.ttl / 2 {
                     return Ok(());
                 }
-                // Check the queue again, because this process was stopped or suspended and the node may have expired.
+                // At least half of the TTL has passed despite the renewal, so this process was
+                // probably suspended. Check the queue again, because the node may have expired
+                // meanwhile.
                 continue;
             };
 
@@ -207,8 +209,9 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Keeps renewing the node, and returns only when the lock is lost. If renewals fail, this returns before the node
-    /// expires, so that the command can be terminated before another process gets the lock.
+    /// Keeps renewing this process's key in the lock queue, and returns only when the lock is lost.
+    /// If renewals fail, returns before the key expires, so that the command can be terminated
+    /// before another process gets the lock.
     pub(super) async fn keep(&mut self) -> LockError {
         let client = self.client;
         loop {
@@ -241,7 +244,8 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Renews the node, and writes any unconfirmed value. Retries until shortly before the node may expire.
+    /// Renews this process's key in the lock queue. Also writes the key's new value, if one is
+    /// pending. Retries until shortly before the key may expire.
     async fn renew(&mut self) -> Result<(), LockError> {
         // Give up before the node expires, to leave time for terminating the command.
         let give_up_at = self.deadline - (self.ttl / 4).min(KILL_AFTER);
@@ -266,7 +270,8 @@ impl<'c> QueueNode<'c> {
                     if self.unconfirmed.is_none() {
                         return Err(LockError::Removed(self.directory.clone()));
                     }
-                    // Retry against the new value, because an earlier attempt may already have written it.
+                    // Retry with the new value as `prevValue`, because an earlier attempt may have
+                    // written that value and lost the response.
                     self.confirm_value();
                 }
                 // Keep a refusal in preference to later connection errors, because it is more informative.
@@ -288,7 +293,8 @@ impl<'c> QueueNode<'c> {
         ))
     }
 
-    /// Removes the node, so that the next contender is granted the lock at once.
+    /// Deletes this process's key from the lock queue, so that the next contender is granted the
+    /// lock at once.
     pub(super) async fn release(self) {
         let remove = async |value: &String| {
             let delete = Delete {
@@ -336,7 +342,7 @@ impl<'c> QueueNode<'c> {
     }
 }
 
-/// Returns whether the API has refused a request for another reason than an outage.
+/// Returns whether the cluster rejected the request, as opposed to being unavailable.
 fn is_refusal(error: &Error) -> bool {
     error.fault() == Fault::Refused
 }
@@ -351,7 +357,7 @@ fn find_before(nodes: &[Node], index: u64) -> Option<&Node> {
 /// Waits until `key` may have been removed. Spurious wakeups are possible, so the caller must check.
 async fn wait_for_removal(client: &Client, key: &str, mut since: Option<u64>) {
     while let Ok((_, event)) = client.watch(key, false, since).await {
-        // Return only for a removal, because renewals also trigger the watch.
+        // Keep waiting unless the event is a removal, because TTL renewals also trigger the watch.
         if event.node.key != key || event.node.value.is_none() {
             return;
         }

@@ -17,16 +17,20 @@ use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
-/// The backoff for polling the other keyspace. Only the head of a queue polls, and only while both keyspaces are in use.
+/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). Only the
+/// first process in a queue polls, and only while both locks are in use.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
-/// The timeout for reading the queues: longer than a member waits for a leader.
+/// The timeout for reading a lock's v2 and v3 queues. It exceeds the time that a member waits for a
+/// leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive failed reads of the other keyspace before the error is shown to the user.
+/// The number of consecutive failures to read the lock's queue in the other keyspace (v2 or v3),
+/// after which the error is shown to the user.
 const FAILURES_MAX: u32 = 5;
 
-/// The reason why the other keyspace was not read.
+/// A failure to look for the lock's contenders in the other keyspace (v3 for a v2 lock, and vice
+/// versa).
 #[derive(Debug, thiserror::Error)]
 enum Unread {
     /// A transient failure, such as a timeout. A retry may succeed.
@@ -35,7 +39,8 @@ enum Unread {
     /// No endpoint responded over HTTP/1. Either the cluster is down, or the endpoints serve only gRPC.
     #[error("{0}")]
     Disconnected(String),
-    /// This client cannot access the keyspace, so the lock may have a holder there.
+    /// This client cannot access the other keyspace (v2 or v3), so it cannot rule out that someone
+    /// holds the lock there.
     #[error("{0}")]
     Hidden(String),
     /// Access to the lock's exact name is denied. Other spellings, such as `a` for `/a`, are readable and have no holder.
@@ -43,24 +48,27 @@ enum Unread {
     PartlyHidden(String),
 }
 
-/// The contenders for a lock in the other keyspace.
+/// A checker for processes that want the lock of the same name through the other API (v2 or v3).
 pub(crate) struct Rivals {
     client: Arc<Client>,
-    /// The local daemon, tried once as a fallback if the endpoints hide the other keyspace. `None` after that attempt.
+    /// The local daemon, whose socket is tried once if the other keyspace cannot be read through
+    /// the configured endpoints. `None` after that attempt.
     daemon: Option<LocalDaemon>,
-    /// The keyspace in which this process queues for the lock. The rivals are in the other keyspace.
+    /// The keyspace (v2 or v3) in which this process queues for the lock. This type reads the
+    /// lock's queue in the other keyspace.
     api: Api,
     name: String,
     polling: Backoff,
     failures: u32,
-    /// Whether a rival was ever seen. If so, the command may no longer start with just a warning
-    /// when the other keyspace is unreadable.
+    /// Whether a contender for this lock was ever seen in the other keyspace. If so, being unable
+    /// to read that keyspace blocks the command, instead of only causing a warning.
     has_seen_any: bool,
     last_line: String,
 }
 
 impl Rivals {
-    /// Creates the reader for a contender in the keyspace `api`. The client must use HTTP/1.
+    /// Creates a reader of the queue that lock `name` has in the other keyspace. `api` is the
+    /// keyspace in which this process queues. `client` must use HTTP/1.
     pub(crate) fn new(client: &Arc<Client>, api: Api, name: &str) -> Self {
         Self {
             client: Arc::clone(client),
@@ -74,12 +82,12 @@ impl Rivals {
         }
     }
 
-    /// Reads the other keyspace's queue linearizably, and returns the next step for `contender`.
-    /// Sleeps before returning [`Turn::Wait`].
+    /// Reads the queue of the same lock in the other keyspace (v2 or v3) linearizably, and returns
+    /// the next step for `contender`. Sleeps before returning [`Turn::Wait`].
     ///
-    /// For a v3 lock, repeated connection failures are taken to mean that the endpoint serves only
-    /// gRPC. A v3 caller must therefore rule out an outage, by getting a response from its endpoint
-    /// between calls.
+    /// For a v3 lock, repeated connection failures can let the job run, on the assumption that the
+    /// endpoint serves only gRPC. An outage causes the same failures, so a v3 caller must get a
+    /// response from its endpoint between calls.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -138,9 +146,10 @@ impl Rivals {
         }
     }
 
-    /// Reads the rivals from the endpoints, or from the local socket if the endpoints hide the other keyspace.
+    /// Reads the holders and waiters of the same lock in the other keyspace (v2 or v3).
     ///
-    /// After a migration from etcd, only the local socket serves v2.
+    /// Falls back to the local daemon's socket if the configured endpoints give no access to that
+    /// keyspace. For example, after a migration from etcd, only the local socket serves v2.
     async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
         let read = self.read().await;
         if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
@@ -189,9 +198,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // Report no rivals if the server is an etcd 3 without the v2 API. The missing index
-        // distinguishes it from an oxetcd member, which has v2 keys even if this endpoint hides
-        // them.
+        // Report no competing lock holders if the server is an etcd 3 without the v2 API. Only that
+        // server responds without an index. An oxetcd member sends an index, and has v2 keys even
+        // if this endpoint does not serve them.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -215,7 +224,8 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
     })))
 }
 
-/// Returns the first contender of each v3 queue.
+/// Returns the process at the head of each v3 lock queue for `name`. There can be several queues,
+/// because v3 treats `a`, `/a` and `a/` as different locks.
 async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> {
     let mut found = Vec::new();
     let mut empty = Vec::<String>::new();
@@ -239,7 +249,8 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
                 ));
             }
             Ok(Some(_)) => {}
-            // Ignore a denial for the alternative spellings of the name, because roles seldom cover them.
+            // Ignore a permission error for variants of the lock's name that differ only in
+            // slashes, because roles seldom grant access to them.
             Err(error) if error.is_permission_denied() && place > 0 => {}
             Err(error) if error.is_permission_denied() => {
                 denial = Some(format!(
@@ -269,7 +280,8 @@ async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread>
             let version = client.send(&Request::page("/version")).await?;
             version.is_oxetcd || is_etcd_3(&version.body)
         }
-        // Treat `FailedPrecondition` as "no v3 keyspace", because clusters below version 3 return that code.
+        // Treat `FailedPrecondition` as "no v3 keyspace", because members return that code below
+        // cluster version 3.
         Fault::Refused => error.code() != Some(Code::FailedPrecondition),
     };
 
@@ -295,23 +307,23 @@ fn list_prefixes(name: &str) -> Vec<String> {
     prefixes
 }
 
-/// Returns whether `found` is a rival's entry in the lock's queue. Such a key consists of `prefix` and its lease id in hex.
+/// Returns whether `found` is another contender's key in the lock's queue. A contender's key is
+/// `prefix` followed by the key's lease id in hex, which rules out ordinary data and nested locks.
 ///
-/// This excludes ordinary data and nested locks under the same prefix. It also excludes the holder that started this
-/// process.
+/// Returns false for the lock holder that started this process.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
     found.lease != 0
         && found.key == format!("{prefix}{:x}", found.lease)
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
 }
 
-/// Returns whether the environment variable `variable` shows that the lock holder `holder` started this process.
-/// Waiting for that holder would deadlock.
+/// Returns whether this process was started by the lock's `holder`, judging by the environment
+/// variable `variable`. If so, waiting for the lock would deadlock.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }
 
-/// Returns the request for the oldest or the newest key of a v3 queue.
+/// Returns a request for the oldest or the newest key in a v3 lock's queue, depending on `order`.
 pub(crate) fn end_of(prefix: &Bytes, order: SortOrder) -> RangeRequest {
     RangeRequest {
         key: prefix.clone(),

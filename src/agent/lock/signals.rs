@@ -15,7 +15,7 @@ const FATAL: [Signal; 16] = [
     SIGXFSZ, SIGIO, SIGPWR, SIGABRT, SIGTRAP, SIGSYS,
 ];
 
-/// A set of handled signals.
+/// The listeners for the Unix signals that this process handles.
 #[derive(Default)]
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,

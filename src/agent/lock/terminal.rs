@@ -15,7 +15,8 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// Opens the controlling terminal, if any. Call this after spawning the command, which must not inherit the signal mask.
+    /// Opens the controlling terminal, if any. This blocks SIGTTOU, so spawn the command first, or
+    /// it would inherit the blocked signal.
     pub(super) fn open(command: Pid) -> Option<Self> {
         let device = File::open("/dev/tty").ok()?;
         // Block SIGTTOU, so that this process can print messages and reclaim the terminal from the background.

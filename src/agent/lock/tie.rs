@@ -1,17 +1,19 @@
-//! Breaks the tie between the heads of a lock's v2 and v3 queues.
+//! Decides who gets a lock when processes wait for it in both the v2 and the v3 keyspace.
 //!
-//! No transaction spans both keyspaces. Each contender therefore reads the other queue after reaching the head of its own,
-//! so at least one of two contenders sees the other. A contender runs only if every rival that it sees has yielded to it.
-//! A rival yields by writing `after=ID` into its value, which promises not to run while contender ID exists. Other programs
-//! never yield, so we wait for them.
+//! The process at the head of each queue is a *contender*. No transaction spans both keyspaces, so
+//! each contender reads the other queue. Of two contenders, at least one therefore sees the other.
 //!
-//! A v2 contender yields only once, to the first rivals that it sees. Later v3 contenders yield to it. Thus two contenders
-//! never yield to each other, and the keyspaces alternate.
+//! A contender runs only if every contender that it sees has yielded to it. To yield, a contender
+//! writes `after=ID` into its value, which promises not to run while contender `ID` exists. Other
+//! programs never yield, so `etcdctl` waits for them.
+//!
+//! A v2 contender yields only once, to the first contenders that it sees. Later v3 contenders yield
+//! to it. Thus two contenders never yield to each other, and the keyspaces alternate.
 
 use crate::agent::hook::Api;
 
-/// The prefix with which a contender's value lists the rivals that may run first, as in
-/// `after=12,34`.
+/// The marker that precedes a list of IDs in a lock key's value, as in `after=12,34`. The IDs name
+/// the processes in the other keyspace that may take the lock first.
 const NOTE: &str = "after=";
 
 /// The process at the head of a lock's queue.
@@ -19,16 +21,18 @@ const NOTE: &str = "after=";
 pub(crate) struct Contender {
     /// The index or revision at which the contender's key was created.
     id: u64,
-    /// The ids of the rivals in the other keyspace that this contender has yielded to.
+    /// The IDs of the processes in the other keyspace's queue that this process lets take the lock
+    /// first.
     after: Vec<u64>,
 }
 
-/// The next step of a contender.
+/// The next step for the process at the head of a lock's queue.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// The contender must prepend this `after=...` note to its value, and then wait.
+    /// Let the contenders in the other keyspace go first: prepend this `after=<ids>` text to the
+    /// value of this contender's key, and then wait.
     Yield(String),
 }
 
@@ -47,9 +51,11 @@ impl Contender {
         }
     }
 
-    /// Returns the next step for this contender, which is in the keyspace `api`.
+    /// Decides whether this process runs, waits or lets `rivals` go first. This process heads the
+    /// lock's queue in the keyspace `api`, and `rivals` head its queues in the other keyspace.
     ///
-    /// There can be several `rivals`, because v3 has a separate queue for each spelling of the lock's name.
+    /// There can be several rivals, because v3 has a separate queue for each spelling of the lock's
+    /// name, such as `a` and `/a`.
     pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> Turn {
         if rivals.iter().all(|rival| rival.after.contains(&self.id)) {
             return Turn::Run;

@@ -1,4 +1,5 @@
-//! Finishes a reboot by ending the drain and releasing the lock, after the boot or after `etcdctl reboot` was killed.
+//! Ends the drain and releases the lock of a reboot. This happens once the host has booted, or
+//! after `etcdctl reboot` was killed.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +55,8 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
     }
 }
 
-/// Takes the next recovery step after a boot. Returns what it is waiting for, or `None` once the lock is released.
+/// Takes the next step in returning the host to service after a reboot. Returns a description of
+/// what the host is waiting for, or `None` once the reboot lock is released.
 async fn advance(
     session: &impl RebootSession,
     pending: &Pending,
@@ -67,7 +69,8 @@ async fn advance(
     let mut failure = None;
     let mut services = Vec::new();
     if let Some(daemon) = &daemon {
-        // Fetch the host's drains and turns first. The read is linearizable, so it also proves that a member has caught up.
+        // Fetch the host's drains and turns first. The read is linearizable, so if this host is a
+        // member, success also shows that it has caught up with the cluster.
         records = daemon.fetch_records().await?;
         failure = daemon.find_failure().await?;
         services = daemon.read_report().await?.items.services;
@@ -125,7 +128,8 @@ async fn advance(
     }
 }
 
-/// Describes what a newly announced service still waits for: a hook that reads its key, or its stop delay.
+/// Describes what a newly announced service still waits for: a hook that has yet to apply the
+/// announcement, or the end of the service's stop delay.
 fn describe_settling(key: &str, services: &[Item]) -> String {
     let follower = services
         .iter()

@@ -24,15 +24,15 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// The initial time to wait for a failing follower before cancelling the reboot attempt. A follower
-/// is a hook that reads this host's service keys, typically for a load balancer.
+/// The initial time that a failing hook gets to recover before the reboot attempt is cancelled.
+/// This concerns hooks that read this host's service keys, typically for a load balancer.
 ///
-/// The time doubles with each attempt, to limit flapping if the follower fails only while this host
-/// is drained.
+/// The time doubles with each attempt, to limit flapping if the hook fails only while this host is
+/// drained.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
-/// The event that the next step waits for.
+/// The event to wait for before the next step of a reboot.
 enum RebootPause {
     Nothing,
     /// Wait for the reboot window to open, or for a systemd inhibitor to end. The string says
@@ -53,20 +53,21 @@ struct Reboot<'a, S> {
     daemon: Option<Daemon>,
     /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
-    /// The pending reboot as stored on disk, if there is one.
     pending: Option<Pending>,
     /// The time at which this process first saw the drain.
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// The time that a failing follower hook gets to recover before this reboot attempt is cancelled.
+    /// The time to wait for a failing hook that watches this host's services, such as a load
+    /// balancer's hook. After it, this reboot attempt is cancelled.
     follower_grace: Duration,
     progress: Progress,
 }
 
-/// Takes the lock, drains this host and reboots it. Undoes those steps after an error or a signal.
+/// Takes the reboot lock, drains this host and reboots it. After an error or a signal, ends the
+/// drain and releases the lock.
 ///
-/// `sync` runs first, and fetches the member list.
+/// `sync` is a future that fetches the member list. It is awaited first.
 pub(crate) async fn reboot<E: From<RebootError>>(
     session: &impl RebootSession,
     sync: impl Future<Output = Result<(), E>>,
@@ -130,7 +131,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     ///
-    /// Reads the reboot lock first to check that the cluster responds, because a starting daemon may have no socket yet.
+    /// A daemon that is still starting may have no socket yet, and would look absent. So this first
+    /// checks that the cluster responds, by reading the reboot lock.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -268,9 +270,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // Leave the cluster's reboot queue if the lock is unavailable only because of
-                // `--max` or of holders added by locksmith (which have no name). The queue cannot
-                // see those causes, so staying in it would block the hosts behind this one.
+                // Leave the cluster's reboot queue if this host is blocked only by `--max`, or by
+                // holders that use locksmith (CoreOS's reboot manager), which have no name. The
+                // queue is unaware of both, so this host would block the hosts queued behind it.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -307,7 +309,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Waits for a failing follower hook to recover. After the grace period, cancels this attempt to free the reboot lock.
+    /// Waits for a failing hook that watches this host's services, such as a load balancer's. If
+    /// the hook does not recover within `follower_grace`, cancels this reboot attempt, so that the
+    /// reboot lock is freed.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -355,7 +359,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
         let taken = lock.take(self.session.client(), &self.own).await;
         if matches!(taken, Err(RebootFailure::Fatal(_))) {
-            // Delete the pending-reboot file. There is no lock to release, and trying to would fail with the same error.
+            // Delete the pending-reboot file, so that no later step tries to release the lock. The
+            // lock was not taken, and releasing it would fail with the same error.
             self.forget()?;
         }
         taken?;
@@ -424,7 +429,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
 
-    /// Records `services` among those that must be announced again after the reboot.
+    /// Adds `services` to the saved list of services that must be announced again after the reboot.
     fn note_services(&mut self, services: &[LocalService]) -> Result<(), RebootError> {
         self.save(|pending| {
             pending
@@ -513,10 +518,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
 /// Describes a rollout turn on this host that the reboot must wait for, if any.
 ///
-/// - Below cluster version 5, the reboot waits for any turn that this host holds.
-/// - From version 5 on (`has_shared_queue`), it waits only for a running turn, so that a host whose change
-///   has failed can reboot. If the host is about to ask the cluster for permission to reboot
-///   (`will_ask`), this returns `None`, because the cluster enforces the wait.
+/// Below cluster version 5, that is any turn that this host holds. From version 5 on, it is only a
+/// turn that is running, so that a host whose change has failed can reboot.
+///
+/// `will_ask` means that the host is about to ask the cluster for permission to reboot. From
+/// version 5 on, the result is then `None`, because the cluster enforces the wait.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

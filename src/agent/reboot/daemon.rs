@@ -15,7 +15,8 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
-    /// Returns the daemon, if its socket exists.
+    /// Returns a client for this host's daemon, or `None` if the daemon's Unix socket does not
+    /// exist.
     pub(crate) fn find(session: &impl RebootSession) -> Option<Self> {
         let socket = session.client().local_daemon().existing_socket()?;
         Some(Self {
@@ -81,7 +82,6 @@ impl Daemon {
     }
 }
 
-/// Returns whether the host has a drain with this cause.
 pub(super) fn has_drain(records: Option<&OwnRecords>, cause: Cause) -> bool {
     records.is_some_and(|records| records.drains.iter().any(|drain| drain.cause == cause))
 }

@@ -23,7 +23,7 @@ pub(crate) enum RebootError {
 
 /// The failure of one step of a reboot, classified by whether to retry.
 pub(crate) enum RebootFailure {
-    /// The lock has changed since it was read.
+    /// Another client changed the reboot lock after this process had read it.
     Conflict,
     /// A transient failure, such as a cluster outage. A retry may succeed.
     Unavailable(RebootError),

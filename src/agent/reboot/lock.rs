@@ -104,7 +104,8 @@ impl Lock {
         self.write(client, Some(set)).await
     }
 
-    /// Removes `holder`. Rewrites the lock even if `holder` is absent, so that a delayed request to take the lock fails.
+    /// Removes `holder` from the lock. Writes the lock's key even if `holder` is absent, so that an
+    /// attempt to take the lock that is still in flight fails its compare-and-swap.
     pub(crate) async fn release(
         mut self,
         client: &Client,

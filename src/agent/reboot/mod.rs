@@ -90,7 +90,8 @@ impl Progress {
             RebootFailure::Conflict => {}
             RebootFailure::Unavailable(error) => {
                 session.client().prefer_next();
-                // Log only once per outage, because the error text differs from member to member.
+                // Log only the first error of an outage. Each retry goes to another member and gets
+                // a different error text, so every retry would otherwise log a line.
                 if !self.shows_outage {
                     self.show(&format!(
                         "waiting for the cluster: {}",

@@ -17,7 +17,7 @@ const FILE: &str = "/var/lib/etcd-reboot/pending";
 
 const FORMAT: u32 = 1;
 
-/// A reboot for which this host may hold the lock.
+/// The on-disk record of an unfinished reboot. While it exists, this host may hold the reboot lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Pending {

@@ -26,7 +26,7 @@ impl Holder {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
     pub(crate) name: String,
-    /// The reason why the member is not known to be healthy, or `None` if it is healthy.
+    /// The reason why the member's health could not be confirmed, or `None` if it is healthy.
     pub(crate) failure: Option<String>,
 }
 
@@ -79,12 +79,13 @@ pub(super) struct Before<'a> {
     /// The voting members, with their health as checked after the lock was read. Empty on a worker.
     pub(super) voters: &'a [Voter],
     pub(super) is_forced: bool,
-    /// Whether the lock is left over from an earlier reboot, because this host has not yet
-    /// recovered from that reboot.
+    /// Whether this host still holds the reboot lock from an earlier reboot, from which it has not
+    /// yet recovered.
     pub(super) is_inherited: bool,
     /// A description of the closed reboot window or systemd inhibitor that delays the reboot.
     pub(super) restraint: Option<&'a str>,
-    /// A change that must not be interrupted, such as a turn in a rollout.
+    /// A description of ongoing work that the reboot must not interrupt, such as a rollout turn or
+    /// a package upgrade.
     pub(super) work: Option<&'a str>,
     /// Whether the host has a daemon and has not yet been drained for this reboot.
     pub(super) needs_drain: bool,
@@ -92,13 +93,13 @@ pub(super) struct Before<'a> {
     pub(super) remaining: &'a [String],
 }
 
-/// A step towards a reboot.
+/// The next action in preparing this host's reboot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RebootStep {
     Refuse(String),
     WaitFor(String),
     Take,
-    /// End the drain, release the lock, and wait for the described condition.
+    /// End the drain, release the reboot lock, and wait. The string says what the reboot waits for.
     GiveBack(String),
     Drain,
     Reboot,
@@ -127,7 +128,8 @@ impl Before<'_> {
         let restraint = self.restraint.map(String::from);
 
         if !self.claim.is_held() {
-            // Wait for running work before taking the lock, so that a stuck rollout cannot block other hosts' reboots.
+            // Wait for uninterruptible work, such as a rollout turn, before taking the reboot lock.
+            // Holding the lock during a stuck rollout would block other hosts' reboots.
             let obstacle = restraint
                 .or(self.claim.find_obstacle())
                 .or(unhealthy)
@@ -162,7 +164,7 @@ pub(super) struct After<'a> {
     pub(super) announced: &'a [String],
 }
 
-/// A step after a reboot.
+/// The next step in returning a host to service after a reboot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Recovery {
     EndDrain,

@@ -16,7 +16,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The directory in which logind has a file for each inhibitor.
 const INHIBITORS: &str = "/run/systemd/inhibit";
 
-/// Describes what delays the reboot, if anything: a closed reboot window, or else a blocking systemd inhibitor.
+/// Returns why the reboot must wait, if it must: the reboot window is closed, or a systemd
+/// inhibitor blocks the reboot.
 pub(super) async fn find_restraint(window: Option<RebootWindow>) -> Option<String> {
     match window.and_then(|window| window.find_opening(&Zoned::now())) {
         Some(opening) => Some(format!(
@@ -56,7 +57,8 @@ async fn find_inhibitor() -> Option<String> {
         return inhibitors.iter().find_map(describe_blocking);
     }
 
-    // If logind does not respond, wait only if inhibitor files exist, because the host may have no D-Bus or logind.
+    // logind has not responded, which is normal on a host without D-Bus or logind. Delay the reboot
+    // only if there are inhibitor files.
     let has_any = fs::read_dir(INHIBITORS).is_ok_and(|mut files| files.next().is_some());
     has_any.then(|| {
         format!("systemd-logind to list the inhibitors in {INHIBITORS}; see systemd-inhibit --list")

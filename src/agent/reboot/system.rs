@@ -50,7 +50,8 @@ fn read_id(path: &str) -> Result<String, RebootError> {
     Ok(id.to_owned())
 }
 
-/// Describes a running package manager, if any. An update may request a reboot before it has finished.
+/// Describes the package manager that is currently running, if any. A reboot must wait for it,
+/// because a package update may request the reboot before the update has finished.
 pub(super) fn find_package_change() -> Option<String> {
     let is_locked = |path: &&str| {
         // Look only for write locks, because any user who can read the file can hold a read lock.

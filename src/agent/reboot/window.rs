@@ -1,4 +1,5 @@
-//! The reboot window, in locksmith's syntax extended by lists and ranges of days. This module does no I/O.
+//! The time window in which a host may reboot. The syntax is that of locksmith (CoreOS's reboot
+//! manager), extended with lists and ranges of days. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use jiff::{ToSpan, Zoned};
 
 use crate::util::{duration, environment_file, user_file};
 
-/// locksmith's environment variables for the reboot window, which `coreos.locksmith` sets.
+/// The names of locksmith's environment variables for the reboot window. The cloud-config section
+/// `coreos.locksmith` sets them.
 pub(crate) const START_VARIABLE: &str = "REBOOT_WINDOW_START";
 pub(crate) const LENGTH_VARIABLE: &str = "REBOOT_WINDOW_LENGTH";
 
@@ -28,7 +30,6 @@ pub(crate) struct RebootWindow {
     length: Duration,
 }
 
-/// An error in the definition of a reboot window.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidWindow {
     #[error(
@@ -45,7 +46,7 @@ pub(crate) enum InvalidWindow {
 
 type WindowVariables = BTreeMap<String, String>;
 
-/// The number and text of a line in a window file that sets neither the start nor the length.
+/// The error for an unrecognized line in a reboot window file. Holds the line's number and text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {0} is {1:?}, expected REBOOT_WINDOW_START=TIME or REBOOT_WINDOW_LENGTH=DURATION")]
 pub(crate) struct InvalidWindowLine(usize, String);
@@ -115,15 +116,16 @@ fn parse_start(text: &str) -> Option<(Days, Time)> {
         None => ([true; 7], text),
     };
 
-    // Refuse text after the minutes. locksmith ignores it, and so would take 4:00pm for the morning.
+    // Reject text after the minutes, other than `:00`. Ignoring it, as locksmith does, would turn
+    // `4:00pm` into 4 in the morning.
     let (hour, minute) = time.split_once(':')?;
     let minute = minute.strip_suffix(":00").unwrap_or(minute);
     let time = Time::new(hour.parse().ok()?, minute.parse().ok()?, 0, 0).ok()?;
     Some((days, time))
 }
 
-/// Parses a list of days and ranges, such as `Mon-Wed,Sat`. A range may also have systemd's form `Mon..Wed`, and may span
-/// the weekend.
+/// Parses a list of days and ranges, such as `Mon-Wed,Sat`. A range may also have systemd's form
+/// `Mon..Wed`, and may wrap around, as in `Fri-Mon`.
 fn parse_days(text: &str) -> Option<Days> {
     let to_number = |name: &str| {
         DAYS.iter()

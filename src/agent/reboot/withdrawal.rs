@@ -12,24 +12,27 @@ use crate::fleet::rollout::to_service_keys;
 /// The maximum wait for a drained host's announcers and locks to withdraw. The shutdown stops any that remain.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// The time to wait, beyond the stop delay, for a follower (a hook that reads a service's key) to
-/// confirm a withdrawal. Applies only if the confirmation is optional.
+/// The extra time, after the stop delay, for a load balancer's hook to confirm that a service was
+/// withdrawn. The reboot then proceeds with a warning, unless the confirmation is required.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The unfinished part of a reboot's drain.
+/// What a reboot still waits for while the host is being drained.
 #[derive(Debug, Default)]
 pub(super) struct DrainProgress {
-    /// The services and locks that the reboot waits for.
+    /// The services and locks that this host has yet to give up before it can reboot.
     pub(super) remaining: Vec<String>,
-    /// A description of a failing hook that blocks the reboot, because it would keep sending
-    /// traffic to this host.
+    /// A description of a failing hook, such as a load balancer's, that blocks the reboot. Until
+    /// the hook recovers, this host would keep receiving traffic.
     pub(super) failure: Option<String>,
-    /// Warnings about follower hooks that have not confirmed a withdrawal, and that the reboot no longer waits for.
+    /// Warnings about watching hooks, such as a load balancer's, that have not confirmed the
+    /// removal of this host's services. The reboot no longer waits for these hooks.
     pub(super) warnings: Vec<String>,
 }
 
 impl DrainProgress {
-    /// Evaluates a drain that began `age` ago. Every follower must confirm the withdrawal of the keys in `needs_followers`.
+    /// Determines what a drain that began `age` ago is still waiting for. For the service keys in
+    /// `needs_followers`, every hook that reads the key, such as a load balancer's, must confirm
+    /// its removal.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;

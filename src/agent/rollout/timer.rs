@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::util::backoff::Backoff;
 
-/// The delays between attempts that fail.
+/// The backoff after a failed attempt.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A retry timer with exponential backoff.
@@ -15,7 +15,8 @@ pub(super) struct Timer {
 }
 
 impl Timer {
-    /// Returns whether the timer has expired. If not, makes sure that `wake` is no later than the timer's deadline.
+    /// Returns whether the timer has expired. If it has not, sets `wake` to the timer's deadline,
+    /// unless `wake` is already earlier.
     pub(super) fn is_due(self, now: Instant, wake: &mut Option<Instant>) -> bool {
         let pending = self.at.filter(|at| *at > now);
         *wake = pending.into_iter().chain(*wake).min();

@@ -6,7 +6,8 @@ use std::str::Chars;
 /// Maximum depth of parentheses.
 const DEPTH_MAX: usize = 32;
 
-/// The maximum number of `|` operators in an action. It bounds recursion, because each operator becomes a nested call.
+/// The maximum number of `|` operators in one `{{ ... }}` tag. It bounds recursion, because each
+/// operator becomes a nested call.
 const PIPES_MAX: usize = 32;
 
 /// A parsed expression of a Go template.
@@ -22,11 +23,11 @@ pub(super) enum Expression {
     Variable(String),
     /// A field access such as `x.Name` or `x.Name.Other`.
     Fields(Box<Expression>, String),
-    /// A function and its arguments.
     Call(String, Vec<Expression>),
 }
 
-/// A pipeline and the variables that receive its value, if any. `is_new` is true for `:=`, which declares them.
+/// A Go template pipeline, and the variables that receive its value, if any. `is_new` is true for
+/// `:=`, which declares the variables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Assignment {
     pub(super) variables: Vec<String>,

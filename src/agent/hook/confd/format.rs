@@ -79,7 +79,7 @@ struct Verb<'f> {
 }
 
 impl<'f> Format<'f> {
-    /// Parses a format for `count` arguments.
+    /// Parses a Go `printf` format string, and checks that it fits `count` arguments.
     pub(super) fn parse(mut rest: &'f str, count: usize) -> Result<Self, &'static str> {
         const COUNT: &str = "the format is for another number of arguments";
         const VERBS: &str = "a format may have the verbs v, s, q, t, d, b, o, x, X and f, with the flags -, + and 0";

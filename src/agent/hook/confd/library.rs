@@ -18,8 +18,9 @@ const SEQUENCE_MAX: i64 = 100_000;
 
 /// Calls the confd or Go template function `name`.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
-    // Mark a result as safe to print if its control characters, such as line breaks, come from the
-    // template itself. Control characters from a key's value must not become safe.
+    // Printing rejects control characters, such as line breaks, unless the string is marked as
+    // safe. Mark a result as safe if those characters come from the template itself, but never if
+    // they come from a key's value.
     let to_value = |text: String| {
         if find_control(&text).is_some() && arguments.iter().all(is_clean) {
             Value::from_safe_string(text)

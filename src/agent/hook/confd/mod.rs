@@ -33,7 +33,6 @@ const REMARKS_MAX: usize = 50;
 pub(crate) struct Remark {
     /// The line in the template, or `None` if the remark is about the resource file.
     pub(crate) line: Option<usize>,
-    /// The explanation that is shown to the user.
     pub(crate) text: String,
     /// Whether the user must finish the conversion by hand.
     pub(crate) is_error: bool,

@@ -22,7 +22,7 @@ use crate::yaml::scalar::parse_integer;
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Resource {
-    /// The path of the template, below the directory of templates.
+    /// The path of the template, relative to confd's templates directory.
     pub(crate) src: String,
     dest: String,
     keys: Vec<String>,
@@ -36,7 +36,6 @@ pub(crate) struct Resource {
     others: BTreeMap<String, Value>,
 }
 
-/// The reason why a file is not a template resource.
 #[derive(Debug, thiserror::Error)]
 #[error("not a template resource of confd: {0}")]
 pub(crate) struct ResourceError(String);
@@ -132,7 +131,7 @@ impl Resource {
         )
     }
 
-    /// Returns the lines for `mode`, `owner` and `check`.
+    /// Returns the YAML lines for the `mode`, `owner` and `check` settings of the converted hook.
     fn options(&self, errors: &mut Vec<String>) -> String {
         // Match confd, which parses the mode as a Go integer literal and applies only the permission bits.
         let mode = parse_integer(&self.mode, true).filter(|mode| *mode >= 0);

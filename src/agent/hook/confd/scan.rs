@@ -3,7 +3,7 @@
 /// The white space characters that the trim markers `{{-` and `-}}` remove.
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
-/// A part of a template.
+/// A token of a Go template: literal text, trimmed white space, or a `{{ ... }}` action.
 pub(super) enum Piece<'t> {
     Text(&'t str),
     /// White space that a trim marker removes.

@@ -24,7 +24,7 @@ const UNKNOWN_FORM: &str = "this form is not known, or is nested too deeply";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Block {
-    /// The whole template, which no action closes.
+    /// The top level of the template, which has no closing `{{end}}`.
     #[default]
     Whole,
     If,
@@ -40,14 +40,14 @@ enum Block {
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable. `None` forbids further use of a variable whose list
-    /// confd would have sorted or reversed in place, which the translation does not imitate.
+    /// The Jinja code for each Go variable. `None` marks a variable that may no longer be used:
+    /// confd would have sorted or reversed its list in place, and the translation does not do that.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
 }
 
-/// A translation in progress.
+/// The state of translating one confd (Go) template to Jinja.
 #[derive(Default)]
 struct Translation {
     writer: Writer,
@@ -109,7 +109,7 @@ pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
     (this.parked.out + &this.writer.out, this.remarks)
 }
 
-/// Splits an action after its first word.
+/// Splits a Go template action (the text inside `{{ }}`) into its first word and the rest.
 fn split_keyword(action: &str) -> (&str, &str) {
     let end = action.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
     let (word, rest) = action.split_at(end.unwrap_or(action.len()));
@@ -123,7 +123,8 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Translation {
-    /// Records template definitions and reassigned variables in a first pass, because earlier actions may refer to them.
+    /// Records a template definition or a variable reassignment, if `piece` is one. This runs as a
+    /// first pass, because translating an action can depend on what comes later in the template.
     fn collect_declarations(&mut self, piece: &Piece<'_>) {
         let Piece::Action(_, action) = piece else {
             return;
@@ -375,8 +376,9 @@ impl Translation {
         }
     }
 
-    /// Marks the variable that holds `list` as unusable, because confd reorders the list in place
-    /// and the translation does not. Returns false if the template could still read the list later.
+    /// Forbids further use of the variable that holds `list`. confd reorders the list in place and
+    /// the translated template does not, so later reads would differ. Returns false if later reads
+    /// cannot be ruled out.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

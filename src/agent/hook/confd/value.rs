@@ -68,7 +68,6 @@ pub(super) fn list(value: &Value) -> Result<Vec<Value>, Error> {
     Ok(value.try_iter()?.collect())
 }
 
-/// Returns whether a value is undefined or null.
 pub(super) fn is_nil(value: &Value) -> bool {
     value.is_undefined() || value.is_none()
 }

@@ -23,7 +23,7 @@ struct View {
     variables: Arc<BTreeMap<String, String>>,
     /// The normalized key prefix without a trailing slash; empty for the root.
     prefix: String,
-    /// The keys of the resource, with the prefix.
+    /// The `keys` of the confd resource, each with `prefix` prepended.
     keys: Vec<String>,
 }
 
@@ -184,7 +184,8 @@ impl View {
         charge_scan(state, scanned).map(|()| names)
     }
 
-    /// Returns the subdirectories of `key` that are ancestors of the resource's keys.
+    /// Returns the subdirectories of `key` that lead to a watched key, such as `b` for `/a` if
+    /// `/a/b/c` is watched.
     ///
     /// They are derived from the key names, because the tree has no nodes above the watched keys.
     fn list_unwatched(&self, key: &str, scanned: &mut usize) -> Vec<String> {

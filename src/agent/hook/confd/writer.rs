@@ -2,15 +2,15 @@
 
 use crate::agent::hook::reconcile::template::text::find_control;
 
-/// An output buffer for literal text and Jinja tags.
+/// An output buffer for the literal text and Jinja tags of a converted Go template.
 ///
-/// White space that the Go template trims is kept for readability, next to a Jinja trim marker
-/// (`-`). If the marker would also trim white space that belongs in the output, both the marker and
-/// the trimmed white space are omitted.
+/// Where the Go template trims white space, the buffer keeps that white space for readability, and
+/// adds a Jinja trim marker (`-`). A marker can also trim white space that the rendered file needs.
+/// In that case, the buffer writes no marker, and drops the unwanted white space itself.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,
-    /// Trimmed white space since the last text or tag.
+    /// The white space that the Go template has trimmed since the last text or tag was written.
     pub(super) gap: String,
     follows_tag: bool,
 }

@@ -20,7 +20,7 @@ use crate::client::{Client, Error};
 /// The idle time during history replay after which the member is asked whether any events remain.
 const PROBE_AFTER: Duration = Duration::from_millis(10);
 
-/// The timeout for reading the history.
+/// The timeout for reading missed events from a member's watch history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of attempts to read the history while new writes evict its oldest events.
@@ -32,8 +32,8 @@ pub(super) struct CatchUp {
     /// The missed v2 events that are still in the member's history, up to the listing's index. The
     /// listing reports no changes for their keys, to avoid duplicates.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt` has every v3 key for which the hook already handled a change newer
-    /// than the listing.
+    /// Whether `listing.exempt` includes all v3 keys for which the listing is out of date, because
+    /// the hook has already handled a newer change.
     pub(super) exempts_ahead: bool,
 }
 
@@ -79,9 +79,10 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The replay times out if an expected event is no longer readable. In that
-                        // case, exclude the keys whose handled version is newer than the listing.
-                        // Their commands will run again, but never with the listing's older values.
+                        // Reading the history times out if an expected event is no longer readable.
+                        // In that case, skip the keys for which the hook has already handled a
+                        // version newer than the listing. Their commands will run again, but never
+                        // with the listing's older values.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -113,8 +114,8 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys that have an already handled change after revision `reached`. Finds them by
-/// replaying the history, because the ledger does not record deleted keys.
+/// Returns the v3 keys for which the hook has already handled a change newer than revision
+/// `reached`. Finds them by replaying the history, because `ledger` does not record deleted keys.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -140,7 +141,7 @@ async fn read_keys_ahead(
 }
 
 /// Lists the keys, so that [`Listing::missed`] can find changes that the watch skipped for lack of
-/// permission. A deleted key is excluded if the watch may still deliver its removal.
+/// permission. A deletion does not count as missed if the watch may still deliver it.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,
@@ -154,7 +155,8 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // Ignore errors in reading the history: the watch then fails too, which causes a new listing.
+    // Ignore errors in reading the history. The watch that starts next then fails too, which makes
+    // the hook reread all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -208,7 +210,8 @@ async fn read_rest(
             Err(error) => ReadError::from(error),
         };
         let oldest = error.oldest_index().ok_or(error)?;
-        // Skip further ahead on each retry, because constant writes evict the oldest event before the request arrives.
+        // Skip further ahead on each retry. Under a steady write load, the oldest event is evicted
+        // from the history before the next request arrives.
         since = oldest.saturating_add(if attempt == 0 { 0 } else { 4 << (2 * attempt) });
     }
     Ok(None)

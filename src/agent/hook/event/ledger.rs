@@ -67,7 +67,7 @@ impl From<u64> for Version {
     }
 }
 
-/// The handled changes of one watch.
+/// A record of which changes an event hook has already handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     /// The index up to which every change is handled.
@@ -85,10 +85,10 @@ pub(crate) struct Ledger {
     cluster: Option<String>,
 }
 
-/// The effect of a change on the keys that exist.
+/// The update that a handled change makes to the ledger's list of existing keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyUpdate {
-    /// The key exists in this version.
+    /// The key was created or updated, and now has the given version.
     Set(String, Version),
     /// The key and all keys below it were removed.
     Removed(String),
@@ -121,7 +121,8 @@ impl KeyUpdate {
 }
 
 impl Ledger {
-    /// Creates a ledger in which every change up to `handled` is handled and the `known` keys exist.
+    /// Creates a ledger from saved progress. All changes up to index `handled` count as handled,
+    /// and so do the later changes listed in `above`. `known` holds the keys that exist.
     pub(crate) fn new(
         handled: u64,
         above: impl IntoIterator<Item = u64>,
@@ -148,7 +149,6 @@ impl Ledger {
         Self { cluster, ..self }
     }
 
-    /// Returns the cluster ID, if it is known.
     pub(crate) fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref()
     }
@@ -158,8 +158,9 @@ impl Ledger {
         matches!((self.cluster(), cluster), (Some(recorded), Some(current)) if recorded != current)
     }
 
-    /// Resets the ledger to index 0 for a new or replaced store. Every known key counts as changed, unless it is in `kept`.
-    /// No change may be pending.
+    /// Restarts the record of handled changes at index 0, for a new or replaced store. Every known
+    /// key then counts as changed, unless it is in `kept`. Call this only while no change is
+    /// pending.
     pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
         self.restart_at(0);
         self.cluster = cluster;
@@ -180,7 +181,8 @@ impl Ledger {
         self.handled
     }
 
-    /// Returns the handled positions above [`Ledger::handled`].
+    /// Returns the indices or revisions above [`Ledger::handled`] whose changes were handled out of
+    /// order.
     pub(crate) fn above(&self) -> impl Iterator<Item = u64> + '_ {
         self.above.iter().copied()
     }
@@ -204,7 +206,8 @@ impl Ledger {
         &self.known
     }
 
-    /// Returns the highest position seen so far, whether its change is pending, handled or skipped.
+    /// Returns the highest v2 index or v3 revision seen so far, including pending and skipped
+    /// changes.
     pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
@@ -232,7 +235,8 @@ impl Ledger {
         self.advance();
     }
 
-    /// Resets the handled index to `position` after the store was replaced, keeping the known keys. No change may be pending.
+    /// Resets the handled index to `position`, but keeps the known keys. Call this after the
+    /// cluster's store was replaced, and only while no change is pending.
     pub(crate) fn restart_at(&mut self, position: u64) {
         self.handled = position;
         self.taken = position;
@@ -247,7 +251,7 @@ impl Ledger {
         self.above.last().copied().max(partial)
     }
 
-    /// Returns whether a change was handled out of order.
+    /// Returns whether `item` has already been handled, although an earlier change has not.
     pub(super) fn is_ahead(&self, item: &Item) -> bool {
         let is_handled = |place| self.places.contains(&(item.position, place));
         self.above.contains(&item.position) || item.place.is_some_and(is_handled)
@@ -278,7 +282,8 @@ impl Ledger {
         self.advance();
     }
 
-    /// Fills in digests from `listed`, because state files of earlier releases lack them. Returns whether any was added.
+    /// Copies missing value digests from `listed`, because state files of earlier releases have no
+    /// digests. Returns whether any digest was added.
     pub(crate) fn add_digests(&mut self, mut listed: KnownKeys) -> bool {
         listed.retain(|key, version| {
             version.digest.is_some() && self.known.get(key) == Some(&version.index.into())
@@ -301,7 +306,8 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // Ignore removals found by a listing (they have no `prev_node`), because their directory may be gone too.
+        // Ignore a removal that was detected by listing the keys, because the key's directory may
+        // be gone too. Those removals have no `prev_node`.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown
@@ -335,7 +341,8 @@ impl Ledger {
         }
     }
 
-    /// Advances `handled` to just before the first pending change, and drops the out-of-order records that it now covers.
+    /// Advances `handled` to just before the first pending change. Changes up to there that were
+    /// handled out of order no longer need their own entries, so those entries are dropped.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

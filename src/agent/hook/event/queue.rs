@@ -14,19 +14,20 @@ use crate::util::backoff::Backoff;
 /// The maximum number of waiting and running changes. At this limit, the watch stops reading events.
 pub(crate) const CHANGES_MAX: usize = 1024;
 
-/// The maximum total size of queued changes, in bytes. The last change accepted may exceed it.
+/// The total size of queued changes, in bytes, at which the queue accepts no more. The last change
+/// accepted may take the total above this limit.
 const BYTES_MAX: usize = 8 << 20;
 
-/// The maximum delay of a constantly changing key, as a multiple of the debounce time.
+/// The longest time for which debouncing may postpone the command while a key keeps changing, as a
+/// multiple of the debounce time.
 const DEBOUNCES_MAX: u32 = 10;
 
 /// The delay before the first retry of a failed command. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest delay before a retry.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The scheduling options.
+/// The options that control when an event hook's commands run and are retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// The number of commands that may run at once.
@@ -38,7 +39,7 @@ pub(crate) struct Rules {
     pub(crate) retries: u32,
 }
 
-/// A change that waits for its command.
+/// A queued key change for which the hook's command has yet to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
     /// The v2 index or v3 revision that orders the change.
@@ -87,7 +88,8 @@ pub(crate) struct Queue {
     by_key: BTreeMap<String, VecDeque<Entry>>,
     /// The keys that have a waiting change and no running command, by the sequence number of their oldest change.
     ready_keys: BTreeMap<u64, String>,
-    /// The number of running commands, including finished commands that still await [`Queue::settle`].
+    /// The number of running commands. A finished command still counts until [`Queue::settle`]
+    /// removes its change.
     running: usize,
     count: usize,
     bytes: usize,
@@ -119,7 +121,6 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue is below both its count limit and its byte limit.
     pub(crate) fn has_room(&self) -> bool {
         self.count < CHANGES_MAX && self.bytes < BYTES_MAX
     }

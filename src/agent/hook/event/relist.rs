@@ -1,8 +1,10 @@
-//! Finding missed changes by comparing the current tree with the known keys. This module does no I/O.
+//! Finds the changes that a watch missed, by comparing the current tree with the known keys. This
+//! module does no I/O.
 //!
 //! A new or modified key yields a `set` change, and a key that no longer exists yields a `delete`.
-//! A non-empty directory is represented by its children. A key that was both created and removed during the gap goes
-//! unnoticed. If a key changed several times, only its last change is reported.
+//! A non-empty directory is represented by its children. A key that was both created and removed
+//! while the watch was interrupted goes unnoticed. If a key changed several times, only its last
+//! change is reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::client::watch::Change;
 use crate::client::{Event, Node};
 use crate::proto::KeyValue;
 
-/// The lowest index of a store that was restored or recovered.
+/// The lowest index that a store can have after a restore or a recovery.
 pub(in crate::agent::hook) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// A snapshot of the watched keys.
@@ -36,7 +38,8 @@ pub(crate) struct Listing {
     /// The v3 keys that are skipped because their names cannot be passed to the command.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
-    /// The keys excluded from the comparison, because they are unreadable or events already report their changes.
+    /// The keys for which this listing reports no change. They are either unreadable, or watch
+    /// events already report their changes.
     pub(super) exempt: BTreeSet<String>,
 }
 
@@ -142,7 +145,7 @@ impl Listing {
             .extend(known.keys().filter(|key| key.contains('\0')).cloned());
     }
 
-    /// Returns the `known` keys that are absent from this listing and not exempt from comparison.
+    /// Returns the `known` keys that are absent from this listing, except those in `self.exempt`.
     pub(super) fn missing<'k>(
         &self,
         known: &'k KnownKeys,
@@ -152,8 +155,9 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
-    /// Excludes the keys affected by `events` from the comparison, so that their changes are not reported twice.
-    /// `events` must hold every v2 event from index `since` on.
+    /// Excludes the keys affected by `events` when this listing is compared with the known keys, so
+    /// that their changes are not reported twice. `events` must hold every v2 event from index
+    /// `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
         let mut changed = BTreeSet::new();
         let mut removed = BTreeSet::new();
@@ -170,7 +174,8 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Exempt new directories too, because an implicitly created directory has no event of its own.
+        // Exclude new directories from the comparison too. They may be missing from `changed`,
+        // because an implicitly created directory has no event of its own.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -218,7 +223,8 @@ impl Listing {
                 return known.is_some_and(|known| known.index <= handled);
             }
 
-            // Compare digests, because a TTL refresh raises the index without an event.
+            // Compare value digests instead of indexes, because a TTL refresh raises the index
+            // without changing the value.
             let differs =
                 |known: &Version| known.digest.is_some() && known.digest != self.digest(node);
             !node.dir && node.modified_index <= handled && known.is_none_or(differs)
@@ -226,13 +232,14 @@ impl Listing {
         items
     }
 
-    /// Returns a `get` change for each key that is unchanged since index `handled`. The watch
-    /// reports the other keys.
+    /// Returns a synthetic `get` event for each key that has not changed since index `handled`.
+    /// Changed keys are left out, because the watch reports them.
     pub(super) fn unchanged(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // Also accept an equal digest, because a TTL refresh raises the index without an event.
+            // Treat a key with a TTL as unchanged if its value is the same, because a TTL refresh
+            // raises the index without an event.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)

@@ -23,9 +23,10 @@ pub(crate) struct Saver {
     work: Option<JoinHandle<(EventStateFile, io::Result<()>)>>,
     /// The lines to append in the next write.
     lines: String,
-    /// The keys whose changes stay queued until `lines` is on disk.
+    /// The keys whose handled changes are recorded in `lines`. Those changes stay in the hook's
+    /// queue until `lines` is on disk.
     keys: Vec<String>,
-    /// The keys whose changes wait for the write in progress.
+    /// The keys whose changes are being saved by the current background write.
     saving: Vec<String>,
     /// Whether the whole file must be rewritten.
     rewrite: bool,

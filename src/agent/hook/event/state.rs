@@ -34,11 +34,12 @@ use crate::host::atomic_file;
 const FORMAT_V2: &str = "etcdctl exec-watch 1";
 const FORMAT_V3: &str = "etcdctl exec-watch 2";
 
-/// The prefix that marks a line's `key` field as the value digest of the preceding key.
+/// The prefix of a `key` field that holds a digest instead of a key. The digest is that of the
+/// previous line's value.
 const DIGEST: &str = "xxh3:";
 
-/// The slack before the state file is compacted: it may have four lines per existing key, plus this
-/// many.
+/// The number of lines that the state file may have beyond four per existing key. A longer file is
+/// compacted.
 const SPARE_LINES: usize = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -107,10 +108,9 @@ impl Lock {
     }
 }
 
-/// The content of a state file.
+/// The result of loading a state file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Loaded {
-    /// The file does not exist.
     Missing,
     /// The file is valid, and holds this record of handled changes.
     Ledger(Ledger),
@@ -121,13 +121,10 @@ pub(crate) enum Loaded {
 /// A failure to lock, read or write a state file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
-    /// The lock file cannot be opened.
     #[error("cannot open {0}: {1}")]
     Lock(PathBuf, io::Error),
-    /// Another process has the lock.
     #[error("{0} is in use by another process")]
     InUse(PathBuf),
-    /// The file cannot be read.
     #[error("cannot read {0}: {1}")]
     Read(PathBuf, io::Error),
     /// The header line is missing or names an unsupported format.
@@ -135,7 +132,7 @@ pub(crate) enum StateError {
         "{0}: not a state file of exec-watch, or of another version; remove it to start from the current state"
     )]
     Format(PathBuf),
-    /// A state hook's file has an unknown format, presumably from a later release.
+    /// The state file of a state hook has an unknown format, presumably from a later release.
     #[error(
         "{0} was written by a later release; upgrade, or remove it to start from the present files"
     )]
@@ -143,7 +140,8 @@ pub(crate) enum StateError {
     /// The line with this 1-based number cannot be parsed.
     #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
     Damaged(PathBuf, usize, serde_json::Error),
-    /// The file was written for different keys. Holds the path, the recorded subject and the expected subject.
+    /// The state file belongs to a watch of different keys. Holds its path, the keys that it
+    /// records, and the keys now watched.
     #[error("{0} is the state of a watch of {1}, not of {2}; remove it, or use another file")]
     OtherSubject(PathBuf, Subject, Subject),
     /// A write of the state file failed when the hook started or stopped.
@@ -281,7 +279,8 @@ pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) 
     text
 }
 
-/// Returns the line that records event number `place` of v3 revision `position` as handled.
+/// Formats the state file line that marks one v3 event as handled. `position` is the event's
+/// revision, and `place` is its number within that revision.
 pub(crate) fn format_place(position: u64, place: u64) -> String {
     let mut text = String::new();
     let line = Line {
@@ -292,7 +291,7 @@ pub(crate) fn format_place(position: u64, place: u64) -> String {
     text
 }
 
-/// Returns the line that records the index up to which every change is handled.
+/// Formats the state file line that records the index up to which all changes are handled.
 pub(crate) fn format_handled(ledger: &Ledger) -> String {
     let mut text = String::new();
     let line = Line {

@@ -43,9 +43,11 @@ pub(super) fn warn(dest: &Path, mode: Option<u32>) -> Option<String> {
     ))
 }
 
-/// Returns the attributes of the file that replaces `link`.
+/// Returns the owner, mode and ACL for the regular file that replaces the symbolic link `link`.
+/// They are derived from the link's target.
 pub(super) fn inherit(link: &Path) -> (Attributes, Option<ExtendedAttributes>) {
-    // Fall back to a private mode, because a target that cannot be inspected may be private.
+    // Use a private mode if the link's target cannot be inspected, because the target may hold
+    // secrets.
     try_inherit(link).unwrap_or((Attributes::from_mode(PRIVATE), None))
 }
 
@@ -80,8 +82,9 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // Restrict the file to its owner if the target has an ACL, which is not copied here. The
-    // target's group bits then hold the ACL mask, which may grant more than the group had.
+    // Restrict the new file to its owner if the link's target has an ACL. The ACL is not copied
+    // here, and the group bits cannot be kept either: they hold the ACL mask, which may grant more
+    // than the group had.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -97,7 +100,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         }
     }
     if !can_keep_owner {
-        // The file gets another group, so grant only what both the old group and all other users had.
+        // The new file may belong to a different group. So that nobody gains access, give its group
+        // and others only the permissions that both had on the link's target.
         let shared = attributes.mode & (attributes.mode >> 3) & OTHERS;
         attributes =
             Attributes::from_mode(attributes.mode & !(GROUP | OTHERS) | (shared << 3) | shared);
@@ -113,8 +117,8 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the directories on the path to `target` that deny search permission to other users.
-/// Skips `directory` and its ancestors, because they protect the replacement file as well.
+/// Lists the ancestor directories of `target` that other users may not search. Skips `directory`
+/// and its ancestors, because they also protect the new file that replaces the link.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

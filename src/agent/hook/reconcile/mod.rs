@@ -1,15 +1,19 @@
 //! State hooks, which render files from keys and run one command for any number of changes.
 //!
-//! `run` is the loop of one hook. It follows a `plan`, and its `schedule` decides when to act. A change then passes through
-//! these parts:
+//! `run` has the main loop of one hook, `plan` has its settings, and `schedule` decides when it
+//! acts. A change then passes through these modules:
 //!
 //! 1. `keys` provides a consistent snapshot of the hook's keys.
-//! 2. `rendering` turns that snapshot into the contents of files, with the language in `template`.
-//! 3. `deploy` checks the files, replaces them through `output`, runs the command, and rolls back after a failure.
+//! 2. `rendering` turns that snapshot into file contents, using the engine in `template`.
+//! 3. `deploy` checks the files, replaces them through `output`, runs the command, and rolls back
+//!    after a failure.
 //! 4. `storage` records the result in the state directory.
 //!
-//! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*, and also stores its progress between steps.
-//! `versions` has the rules for a hook that comes from a key, and `commands` uses hooks outside the hook service.
+//! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. It also saves its
+//! progress between steps.
+//!
+//! `versions` handles new versions of a hook that is defined in a key. `commands` supports one-off
+//! commands such as `etcdctl hook write`.
 
 mod commands;
 mod deploy;

@@ -23,7 +23,8 @@ use crate::agent::hook::user::{self, UserError};
 use crate::agent::rollout::Options;
 use crate::host::atomic_file::Owner;
 
-/// The extension of the empty file by which `hook retry` asks for another try.
+/// The file name extension of the empty marker file that `hook retry` creates to request another
+/// attempt.
 pub(super) const RETRY: &str = "retry";
 
 pub(super) const BALANCER_WARNING: &str = "it follows announced services and has `rollout`, so a balancer would send requests to a \
@@ -35,8 +36,9 @@ pub(crate) struct StatePlan {
     pub(crate) name: String,
     /// The first watched key, which the state file records.
     pub(crate) subject: Subject,
-    /// The key that identifies the rollout, normally the same as `subject`. A new hook version
-    /// inherits it from a previous version with `rollout`.
+    /// The key that identifies the rollout, normally the same as `subject`. If the hook's
+    /// definition was edited and the previous definition had `rollout`, this is the previous
+    /// definition's key.
     pub(super) rollout_subject: Subject,
     /// The plan of the last successful hook version. Set only if the hook is defined in a key, and
     /// that definition has changed since.
@@ -52,11 +54,11 @@ pub(crate) struct StatePlan {
     pub(crate) spec: Arc<CommandSpec>,
     /// The health check that must pass after the hook's command.
     pub(crate) verify: Option<CommandSpec>,
-    /// Whether a failure ends the hook.
+    /// Whether the hook stops running after a failure (`on-failure: stop`).
     pub(super) stops: bool,
     /// Whether a failure restores the last good files.
     pub(super) rolls_back: bool,
-    /// The number of hosts that may change at a time; none without `rollout`.
+    /// The number of hosts that may apply a change concurrently, or `None` without `rollout`.
     pub(crate) at_once: Option<u32>,
     /// The parsed hook file.
     pub(super) hook: Arc<Hook>,
@@ -142,7 +144,6 @@ impl StatePlan {
         &self.hook.files.vars
     }
 
-    /// Returns whether the hook renders files.
     pub(crate) fn has_templates(&self) -> bool {
         !self.files.is_empty()
     }
@@ -166,8 +167,8 @@ impl StatePlan {
         }
     }
 
-    /// Returns the entries of `services` that must already exist before a turn. Excludes services
-    /// whose unit file this hook writes.
+    /// Returns the names in the hook's `services` setting that must already exist before a turn.
+    /// Omits a service whose unit file this hook writes, because the turn may create that service.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
         let writes_unit = |name: &str| {
             let unit = format!("{}.service", name.trim_end_matches(".service"));
@@ -195,7 +196,6 @@ impl StatePlan {
             .unwrap_or_default()
     }
 
-    /// Returns the options for the rollout state machine.
     pub(super) fn options(&self) -> Options {
         Options {
             at_once: self.at_once,
@@ -203,7 +203,8 @@ impl StatePlan {
         }
     }
 
-    /// Returns the metadata signature of the hook's output files.
+    /// Returns file metadata that changes whenever one of the hook's output files is edited,
+    /// replaced or removed.
     pub(super) fn signature_of_files(&self) -> Signature {
         let mut signature = self.signature();
         signature.truncate(self.files.len());
@@ -232,7 +233,9 @@ impl StatePlan {
         self.state.with_extension(RETRY)
     }
 
-    /// Returns a digest that identifies an attempt. It covers the `rendered` digest and the settings that affect success.
+    /// Returns a digest that identifies an attempt to apply a change. It combines `rendered`, the
+    /// digest of the rendering, with the settings that affect success, such as the command and
+    /// `verify`.
     pub(super) fn digest_try(&self, rendered: &str) -> String {
         let mut parts = vec![rendered.as_bytes().to_vec()];
         for spec in [&*self.spec].into_iter().chain(&self.verify) {
@@ -279,7 +282,7 @@ impl StatePlan {
         self.hook.files.drift == OnDrift::Report
     }
 
-    /// Returns the command that checks all new files in place.
+    /// Returns the hook's `check` command, which runs once all new files are at their destinations.
     pub(super) fn hook_check(&self) -> Option<CommandSpec> {
         let words = self.hook.files.check.as_ref()?;
         Some(CommandSpec {
@@ -307,7 +310,8 @@ impl StatePlan {
     /// hook's source files and the marker files of `hook retry` and `hook accept`.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
-            // Resolve symbolic links, because a template is read through them, unlike a `dest`.
+            // Resolve symbolic links, because reading a template follows them. Writing a `dest`
+            // does not.
             TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
             TemplateText::Inline(_) | TemplateText::Key(_) => None,
         });
@@ -335,7 +339,7 @@ impl StatePlan {
             .collect()
     }
 
-    /// Creates the missing directories of the templates with `create-dirs`.
+    /// Creates the missing destination directories for each template that sets `create-dirs`.
     pub(super) fn create_directories(&self) -> Result<(), WriteError> {
         let files = self.files.iter().filter(|file| file.creates_dirs);
         files
@@ -365,7 +369,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns one path in each directory that must exist: `check_dir`, if set, and the directory of `dest`.
+    /// Returns the paths whose parent directories must exist: `dest`, and a file in `check_dir` if
+    /// that is set.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

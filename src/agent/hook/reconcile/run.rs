@@ -1,4 +1,5 @@
-//! Runs one state-based hook. Events mark it as changed, `schedule` decides when it renders, and `guard` applies the result.
+//! Runs one state hook. When its keys change, the `schedule` module decides when to render its
+//! files, and the `guard` module installs them and runs the command.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -49,22 +50,23 @@ struct Run {
     schedule: Schedule,
     lookout: Lookout,
     feed: Rc<Feed>,
-    /// The state of the feed when it was last handled.
+    /// The last state of `feed`, the shared watch of the keys, that this hook has processed.
     seen: FeedState,
     /// The locks on the hook's output files. Unset until all of them are acquired.
     claims: Rc<OnceCell<Vec<File>>>,
-    /// The state file as it was at the start.
+    /// The content of the state file when the hook started.
     record: RenderRecord,
-    /// The metadata of the hook's files at the last comparison, which is used to detect external changes.
+    /// The metadata of the hook's files when they were last compared with the rendering. It is used
+    /// to detect changes by other programs.
     signature: Signature,
     /// The rendering task, which returns `None` if the hook is stopping.
     work: JoinSet<Option<Prepared>>,
-    /// The task that changes the host, and returns an exit code.
+    /// The task that writes the files and runs the hook's command. It returns the hook's exit code.
     guard: JoinSet<u8>,
-    /// The latest rendering, for the guard to apply.
+    /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The number of the cluster's latest request to reread the hook file and keys. The guard
-    /// updates it.
+    /// The sequence number of the cluster's latest request to reread the hook file and keys. The
+    /// `guard` task updates it.
     probe: watch::Sender<u64>,
 }
 
@@ -127,8 +129,9 @@ pub(in crate::agent::hook) async fn run(
     for warning in run.plan.warnings() {
         run.print(&format!("warning: {warning}"));
     }
-    // Lock the output files now, so that the hook that starts first wins if two hooks write the same file.
-    // Ignore a conflict here, because each rendering retries the locks and reports it.
+    // Lock the output files now, so that if two hooks write the same file, the hook that starts
+    // first wins. Ignore a conflict here, because each rendering retries the locks and reports any
+    // conflict.
     let _ = run.claim_files();
 
     let attempt = Attempt {
@@ -176,8 +179,8 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Returns the initial status for the announcers that wait until this hook has applied their
-/// changes. Returns `None` if announcers do not wait for this hook.
+/// Returns the initial value of the status from which announcers learn whether this hook has
+/// applied their key changes. Returns `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     if !plan.is_follower() {
         return None;
@@ -205,8 +208,8 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Do not render while the command runs, because the result could be stale when the
-            // command ends. Hooks with `verify`, rollback or `rollout` are exempt.
+            // Wait for a running command to end before rendering, because the result could be stale
+            // by then. A hook with `verify`, rollback or `rollout` renders without waiting.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -315,7 +318,7 @@ impl Run {
         });
     }
 
-    /// Marks the hook as changed if another program has changed a file or a template.
+    /// Schedules a new rendering if another program has changed an output file or a template.
     fn poll_files(&mut self) {
         let found = self.plan.signature();
         if found != self.signature && !self.signature.is_empty() {
@@ -324,7 +327,8 @@ impl Run {
         }
     }
 
-    /// Passes a finished rendering to the guard. Returns an exit code if a failure stops the hook.
+    /// Passes a finished rendering to the task that applies it. Returns an exit code if a failure
+    /// stops the hook.
     fn handle_prepared(&mut self, ended: Result<Option<Prepared>, JoinError>) -> Option<u8> {
         match ended {
             Ok(Some(prepared)) => {
@@ -338,9 +342,9 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Discard the rendering if the hook's stored definition has changed. The exception
-                // is a hook on hold: its guard needs to learn of the hold, and will only restore
-                // lost files.
+                // Discard the rendering if the hook's stored definition has changed. Keep it if the
+                // hook is paused (`hold`), because `Guard` learns of the pause from the rendering.
+                // `Guard` then only restores lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
                 if prepared.is_outdated && prepared.hold.is_none() {
@@ -349,7 +353,8 @@ impl Run {
                 }
 
                 self.show_warnings(&prepared);
-                // Schedule a retry after a rendering error, because the guard's own retries do not render again.
+                // Schedule another rendering after an error, because the task that applies the
+                // files never renders them again on its own.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
                 } else {
@@ -358,10 +363,12 @@ impl Run {
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Do not exit during a shutdown, because the guard may still be working.
+            // Do not exit during a shutdown, because the task that applies the files may still be
+            // running.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
-                // This is not expected: the task should neither panic nor be aborted.
+                // Exit with an error, because the task panicked or was aborted, which should never
+                // happen.
                 self.print(&format!("task of the hook failed: {error}"));
                 Some(1)
             }
@@ -440,7 +447,8 @@ impl Run {
         self.seen = state;
     }
 
-    /// Advances the applied index past changes to unreadable keys, which send no events. Do not call it during a rendering.
+    /// Advances the index that the hook reports as applied past changes to keys that it may not
+    /// read. The hook gets no events for those changes. Must not be called during a rendering.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;
@@ -470,7 +478,8 @@ impl Run {
             self.schedule.mark_changed(Instant::now());
         }
 
-        // Reset the confirmed index if the store's index has gone backwards, as it can after a restore from a backup.
+        // Reset the index that this hook reports as applied if the store's index has gone
+        // backwards, as it can after a restore from a backup.
         if state.start != self.seen.start && rendered > Some(state.start) {
             self.notify.update(&self.plan.name, |status| {
                 if let Some(follower) = &mut status.follower {

@@ -1,8 +1,9 @@
-//! Debouncing and retries of a state-based hook. This module does no I/O, and takes the time as a parameter.
+//! Schedules the debouncing and retries of a state hook. This module does no I/O, and takes the
+//! time as a parameter.
 //!
-//! An event only marks the hook as changed. It acts once nothing has changed for the quiet period, or when the
-//! maximum delay has elapsed. A failed rendering is retried with exponential backoff, until it succeeds or a new change
-//! arrives.
+//! An event only marks the hook as changed. The hook acts once nothing has changed for `wait.min`,
+//! or after `wait.max` at the latest. A failed rendering is retried with exponential backoff, until
+//! it succeeds or a new change arrives.
 
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,7 @@ impl Default for Wait {
     }
 }
 
-/// Changes that were not acted on yet.
+/// The debounce times of the changes that the hook has yet to apply.
 #[derive(Clone, Copy, Debug)]
 struct Changed {
     first: Instant,
@@ -57,7 +58,6 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Creates an idle schedule.
     pub(super) fn new(wait: Wait) -> Self {
         Self {
             wait,
@@ -66,14 +66,15 @@ impl Schedule {
         }
     }
 
-    /// Records a change, and schedules an attempt for the end of the quiet period.
+    /// Records a change of the keys, and schedules an attempt to apply it after the debounce delay.
     pub(super) fn mark_changed(&mut self, now: Instant) {
         let first = self.changed.map_or(now, |changed| changed.first);
         let due = (now + self.wait.min).min(first + self.wait.max);
         self.changed = Some(Changed { first, due });
     }
 
-    /// Schedules an immediate attempt, because changes may have been missed.
+    /// Schedules an immediate attempt to render the files. Used when the hook may have missed key
+    /// changes.
     pub(super) fn mark_unknown(&mut self, now: Instant) {
         self.changed = Some(Changed {
             first: now,

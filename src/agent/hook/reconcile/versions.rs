@@ -2,7 +2,7 @@
 //! version, the version in the key, and the last successful version.
 //!
 //! The hook reads its defining key together with its other keys, and acts only while the stored
-//! definition matches the running version. Until a new version has succeeded on this host, it stays
+//! definition matches the running version. Until a new version has succeeded here, the host stays
 //! in the previous version's rollout, and a rollback runs the previous version's commands.
 
 use std::sync::Arc;
@@ -22,14 +22,15 @@ use crate::client::Client;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UntriedSteps {
     None,
-    /// The checks and `verify`, which leave the service alone.
+    /// The `check` commands and `verify`, which do not disrupt the service.
     Checks,
     /// The checks, the command and `verify`.
     Command,
 }
 
 impl StatePlan {
-    /// Returns the keys to watch: the hook's configured keys, plus the key that defines the hook unless they include it.
+    /// Returns the keys to watch: the hook's configured keys, and the key that stores the hook's
+    /// definition if the configured keys do not cover it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -50,20 +51,24 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether a newer version of the hook may be stored in its defining key. Applies only
-    /// to a detached hook, which cannot watch that key.
+    /// Returns whether the key that stores the hook's definition may now hold a newer version.
+    ///
+    /// This matters only if the host has lost read access to that key, and so no longer watches it.
+    /// Returns false for all other hooks.
     pub(super) async fn may_be_replaced(&self, client: &Client) -> bool {
         let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
             return false;
         };
 
-        // Assume a replacement if this hook version has never succeeded on this host. The version may have failed on other
-        // hosts and been reverted, which this host cannot see.
+        // Assume that the key holds a newer definition if the running definition has never
+        // succeeded on this host. It may have failed on other hosts and been reverted without this
+        // host seeing that.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
 
-        // Try to read the key, because the host may have regained its permission.
+        // Try to read the key that defines the hook, because the host may have regained read
+        // permission.
         let subject = Subject {
             api: source.api,
             key: source.key.clone(),
@@ -80,7 +85,8 @@ impl StatePlan {
         })
     }
 
-    /// Returns the digest of the watched keys. Excludes the hook's defining key, whose changes need not run the command.
+    /// Returns the digest of the watched keys. Excludes the key that stores the hook's definition,
+    /// so that editing the definition does not by itself run the command.
     pub(super) fn digest_values(&self, tree: &Tree) -> String {
         let count = self.subjects().len();
         if tree.parts().len() <= count {
@@ -102,7 +108,8 @@ impl StatePlan {
         passed.parse().ok()
     }
 
-    /// Inherits `rollout` and rollback from the previous hook version, so that they still protect an edit that removes them.
+    /// Inherits `rollout` and `on-failure: rollback` from the hook's previous version. An edit that
+    /// removes those settings is thus still applied in turns, and rolled back if it fails.
     pub(in crate::agent::hook) fn succeed(&mut self, previous: Self) {
         if let Some(limit) = previous.at_once {
             self.at_once = Some(
@@ -165,8 +172,8 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // Run only the checks for the hook's first version, so that it takes over a running
-            // service without a restart.
+            // If no version of the hook has succeeded yet, run its checks but not its command. A
+            // new hook can then take over a running service without restarting it.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

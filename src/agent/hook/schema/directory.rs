@@ -19,7 +19,6 @@ use crate::agent::hook::PrintLine;
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::util::user_file;
 
-/// The extension of a hook's file.
 const EXTENSION: &str = ".yaml";
 
 /// The write permission bits for group and others.
@@ -43,7 +42,6 @@ pub(crate) struct HookError {
     cause: Cause,
 }
 
-/// The cause of a [`HookError`].
 #[derive(Debug, thiserror::Error)]
 enum Cause {
     #[error("cannot read it: {0}")]
@@ -106,7 +104,8 @@ impl HookDirectory {
         self.key_hooks.extend(hooks);
     }
 
-    /// Returns the sorted names of the hooks in a directory, without checking its owner or permissions.
+    /// Returns the sorted names of the hooks in the directory `path`. Does not check the
+    /// directory's owner or permissions.
     pub(crate) fn list_names(path: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(path)? {
@@ -229,11 +228,12 @@ fn is_trusted(user: u32) -> bool {
     user == 0 || user == geteuid().as_raw()
 }
 
-/// Reads a file that hooks trust, such as a template, with the same ownership and permission checks as a hook file.
+/// Reads a file that hooks trust, such as a template, with the same ownership and permission checks
+/// as a hook file.
 ///
 /// # Errors
 ///
-/// As for [`HookDirectory::read`], except for the content.
+/// The same as for [`HookDirectory::read`], except that the text is not parsed as a hook.
 pub(crate) fn read_safe_text(path: &Path) -> Result<String, HookError> {
     check_parents(path)?;
     read_text(path).map_err(|cause| HookError {

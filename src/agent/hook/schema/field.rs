@@ -32,7 +32,7 @@ pub(super) struct Expected {
 }
 
 impl Expected {
-    /// Returns an error about `key` inside a value, at the line of `node`.
+    /// Creates an error about the nested setting `key`, reported at the line of `node`.
     pub(super) fn inside(key: &str, node: &Node, what: &'static str, found: &str) -> Self {
         Self {
             what,
@@ -267,7 +267,7 @@ pub(super) fn concurrency(node: &Node) -> Result<u16, Expected> {
     require(count, "a number of commands, from 1 to 65535", node)
 }
 
-/// The value of `on-failure`.
+/// The action that a hook takes after a failure, as set by `on-failure`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnFailure {
     Continue,

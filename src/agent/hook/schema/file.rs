@@ -19,7 +19,7 @@ use crate::yaml::node::{Node, Value};
 use crate::yaml::read::{Unreadable, read_first};
 use crate::yaml::strict::explain;
 
-/// The maximum number of unknown keys that are reported.
+/// The maximum number of unknown settings that are reported for one hook file.
 const UNKNOWN_KEYS_MAX: usize = 20;
 
 /// A hook as its file describes it.
@@ -75,9 +75,10 @@ pub(crate) struct KeySource {
     pub(crate) text: String,
 }
 
-/// Keep this output stable across releases, because rollouts identify a hook's definition by its
-/// digest. If it changed, an upgrade would look like an edit of the hook and would resume a halted
-/// rollout. Settings added after 0.3.0 are therefore printed only if they are used.
+/// Keep this output stable across releases, because rollouts identify a hook's definition by a
+/// digest of the output. A different output would make an upgrade look like an edit of the hook,
+/// and would resume a halted rollout. Settings added after 0.3.0 are therefore printed only if they
+/// are used.
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -149,7 +150,7 @@ impl Hook {
         self.once || !self.templates.is_empty()
     }
 
-    /// Returns the watch subject for the hook's first key.
+    /// Returns the parameters for watching the hook's first key.
     pub(crate) fn subject(&self) -> Subject {
         Subject {
             api: self.api,
@@ -198,12 +199,12 @@ pub struct Problem {
     pub kind: ProblemKind,
 }
 
-/// The cause of a [`Problem`].
+/// The kind of mistake that was found in a hook file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
-    /// The file has no content.
+    /// The file has no YAML value, for example because it contains only comments.
     Empty,
-    /// The YAML is not a mapping.
+    /// The top level of the file is a list or a scalar, instead of `name: value` settings.
     NotAMapping,
     /// The text is not valid YAML. Holds the parser's error message.
     Yaml(String),
@@ -214,7 +215,7 @@ pub enum ProblemKind {
         /// The most similar valid key, offered as a suggestion.
         nearest: Option<&'static str>,
     },
-    /// A required key is missing.
+    /// The file omits a setting that has no default. Holds the setting's name.
     MissingKey(&'static str),
     /// A setting that is valid only for the other kind of hook (event or state).
     OtherKind(&'static str, HookKind),

@@ -6,7 +6,8 @@ use super::template::{Syntax, TemplateText};
 use crate::fleet::report::inputs::{StoredTemplate, TemplateInputs};
 
 impl Hook {
-    /// Returns the settings needed to render the hook's templates elsewhere, or `None` if the hook has no templates.
+    /// Returns the settings that a client such as `etcdctl diff` needs to render the hook's
+    /// templates, or `None` if the hook has no templates.
     pub(crate) fn to_template_inputs(&self) -> Option<TemplateInputs> {
         if self.templates.is_empty() {
             return None;

@@ -16,7 +16,7 @@ pub(crate) struct HookKey {
     pub(crate) is_default: bool,
     /// The help text, including the unit of the value.
     pub(crate) help: &'static str,
-    /// The kind of hook that accepts this key.
+    /// The kind of hook (event, state or both) that accepts this setting.
     pub(crate) of: HookKind,
 }
 
@@ -104,7 +104,6 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         the longest delay after a change (max), in seconds or with a unit."),
 ];
 
-/// The settings nested under `rollout`.
 const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];
 pub(super) const AT_ONCE: &str = "at-once";
 

@@ -10,7 +10,8 @@ use super::key_hook::{KeyHookError, describe_problems};
 use crate::agent::hook::subject::{Api, is_clean};
 use crate::fleet::hook_keys::{HookPrefixes, SOURCE_NAME};
 
-/// The name of the opt-in file in the hook directory.
+/// The name of the file, in the hook directory, that lists the key prefixes from which this host
+/// loads hooks.
 pub(crate) const OPT_IN_FILE: &str = SOURCE_NAME;
 
 /// An example of a valid opt-in file, for error messages.

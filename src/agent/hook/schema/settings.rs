@@ -13,7 +13,7 @@ pub(crate) const HOST: &str = "${host}";
 /// The maximum number of keys that the `vars` setting may list.
 const VARS_MAX: usize = 64;
 
-/// The values of `vars`, `strict`, `check` and `drift`.
+/// The hook settings that are valid only together with `templates`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FileSettings {
     /// The keys whose values define template variables. Later keys override earlier keys.
@@ -45,7 +45,8 @@ impl VarsKey {
         &self.0
     }
 
-    /// Returns whether the key contains `${host}`. Only such a key may be missing.
+    /// Returns whether the key contains `${host}`. A per-host key is optional, whereas every other
+    /// `vars` key must exist.
     pub(crate) fn is_per_host(&self) -> bool {
         self.0.contains(HOST)
     }
@@ -93,7 +94,6 @@ fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
     require(watched, WATCHED, node).map(VarsKey)
 }
 
-/// Reads the value of `drift`.
 pub(super) fn drift(node: &Node) -> Result<OnDrift, Expected> {
     match as_str(node) {
         Some("restore") => Ok(OnDrift::Restore),

@@ -30,13 +30,13 @@ pub(crate) struct Template {
     pub(crate) check: Option<Check>,
     /// The directory in which the new file is staged for the check command. Defaults to the directory of `dest`.
     pub(crate) check_dir: Option<PathBuf>,
-    /// Whether missing directories are created.
+    /// Whether to create the missing parent directories of `dest`.
     pub(crate) creates_dirs: bool,
     pub(crate) syntax: Syntax,
 }
 
-/// This output is part of the hook's digest. `syntax` was added after 0.3.0, so it is printed only if it is used, which
-/// keeps the digest stable across an upgrade.
+/// Omits `syntax` if it has its default value. The `Debug` output is hashed into the hook's digest,
+/// which must not change in an upgrade from 0.3.0, a release without `syntax`.
 impl fmt::Debug for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -92,7 +92,7 @@ pub(crate) enum TemplateText {
 pub(crate) enum Check {
     /// A program and its arguments.
     Words(Vec<String>),
-    /// A line for the shell.
+    /// A command line that is run by the shell.
     Line(String),
 }
 
@@ -123,7 +123,7 @@ fn quote(path: &str) -> String {
     format!("'{}'", path.replace('\'', r"'\''"))
 }
 
-/// Reads the value of `templates`.
+/// Parses a hook's `templates` setting, which must be a non-empty list.
 pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
     let Value::List(items) = &node.value else {
         return expected("a list of templates", node);

@@ -10,7 +10,8 @@ use crate::yaml::node::{Node, Value};
 const SERVICES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
 
-/// The values of `services`, `withdraw`, `verify-timeout`, `follower` and `show-output`.
+/// The hook file's settings for applying a change: `services`, `withdraw`, `verify-timeout`,
+/// `follower` and `show-output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TurnSettings {
     /// The sorted names of the services that the hook affects. `None` means all services of the host.
@@ -21,7 +22,8 @@ pub(crate) struct TurnSettings {
     pub(crate) show_output: ShowOutput,
 }
 
-/// The `show-output` setting: which users may read a failed command's output from other hosts.
+/// The `show-output` setting: which users may read the output of this hook's failed commands
+/// through the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ShowOutput {
     #[default]
@@ -62,7 +64,7 @@ impl TurnSettings {
     }
 }
 
-/// Reads the value of `services`.
+/// Parses a hook's `services` setting: a list of unit or service names.
 pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
     const NAME: &str =
         "the name of a unit, or the NAME in /services/NAME, such as web (no key or pattern)";
@@ -89,7 +91,6 @@ pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
     Ok(names)
 }
 
-/// Reads the value of `show-output`.
 pub(super) fn show_output(node: &Node) -> Result<ShowOutput, Expected> {
     match as_str(node) {
         Some("root") => Ok(ShowOutput::Root),

@@ -1,7 +1,9 @@
-//! `hooks-from`: loads hook definitions from the keys below configured prefixes, in addition to the local hook files.
+//! Implements `hooks-from`, which loads hook definitions from the keys below configured prefixes.
+//! These hooks run in addition to the local hook files.
 //!
-//! `fetcher` reads the keys, and `selection` decides which hooks to run. A hook is saved on disk before it runs, and stays
-//! there until it has ended, so that a crash cannot lose its rollback.
+//! `fetcher` reads the keys, and `selection` decides which hooks to run. Each definition is saved
+//! to disk before its hook starts, and kept until the hook has ended. The hook can therefore still
+//! roll back after a crash.
 
 mod fetcher;
 mod selection;
@@ -52,7 +54,7 @@ pub(super) struct KeyHooks {
 }
 
 impl KeyHooks {
-    /// Creates an empty source. Call [`Self::read_opt_in`] to start loading hooks.
+    /// Creates an empty set of hooks. Call [`Self::read_opt_in`] to start loading hooks from keys.
     pub(super) fn new(
         directory: &Path,
         state: &Path,
@@ -78,7 +80,8 @@ impl KeyHooks {
         }
     }
 
-    /// Reads the `hooks-from` opt-in file, and watches the prefixes that it names. An invalid file keeps the previous prefixes.
+    /// Reads the file that enables `hooks-from`, and watches the prefixes that it names. If the
+    /// file is invalid, keeps watching the previous prefixes.
     pub(super) fn read_opt_in(&mut self) {
         let opt_in = read_opt_in(&self.directory);
         self.opt_in_error = opt_in.as_ref().err().map(SourceError::to_string);
@@ -120,7 +123,8 @@ impl KeyHooks {
         self.index = 0;
     }
 
-    /// Waits for the next fetch result or recheck, and returns whether [`Self::list`] has changed. Cancel safe.
+    /// Waits until the hook keys are fetched again or `recheck_at` passes, and then selects the
+    /// hooks to run. Returns whether the result of [`Self::list`] may have changed. Cancel safe.
     pub(super) async fn next(&mut self) -> bool {
         let was_denied = self.is_denied();
         let Some(fetcher) = &mut self.fetcher else {
@@ -149,15 +153,16 @@ impl KeyHooks {
         self.selection.hooks != before || self.is_denied() != was_denied || has_recovered
     }
 
-    /// Returns the hooks to run, by name. A local hook with the same name takes precedence.
+    /// Returns the hooks that are defined in keys, by name. The caller must skip a hook if a local
+    /// hook file has the same name.
     pub(super) fn list(&self) -> BTreeMap<String, Result<Hook, SourceError>> {
         let is_verified = !self.client.list_verified_endpoints().is_empty();
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
-            // Run even a saved hook only if an endpoint proves the server's identity. A fake server
-            // could otherwise gain root through the values that the hook renders, for example into
-            // systemd units.
+            // Require an endpoint that proves the server's identity, even for a hook definition
+            // that is saved locally. A fake server could otherwise gain root through the values
+            // that the hook renders, for example into systemd units.
             let hook = if is_verified {
                 stored.parse()
             } else {
@@ -196,7 +201,7 @@ impl KeyHooks {
             let _ = std::fs::remove_file(self.state.join(format!("{name}.state")));
         }
 
-        // Ignore an error, because the next start then removes the hooks again.
+        // Ignore a failure to save, because the stale copies are removed again at the next start.
         let _ = stored::save(&self.state, &self.saved);
         true
     }
@@ -293,8 +298,8 @@ impl KeyHooks {
         self.find_fault()
     }
 
-    /// Publishes the status of `hooks-from`, and logs new problems. `is_settled` means that the running hooks
-    /// match [`Self::list`].
+    /// Publishes the status of loading hooks from keys (`hooks-from`), and logs new problems.
+    /// `is_settled` means that the running hooks match the loaded definitions.
     pub(super) fn report(&self, notify: &Notify, is_settled: bool) {
         // If a local hook is named `hooks-from`, which older releases allowed, do not overwrite its
         // status.

@@ -9,12 +9,12 @@ use crate::agent::hook::schema::opt_in::is_below;
 use crate::agent::hook::schema::stored::{StoredHook, StoredHooks};
 use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to_hook_name};
 
-/// The hooks chosen to run on this host, and the hook keys that were rejected.
 #[derive(Default)]
 pub(super) struct Selection {
     pub(super) hooks: StoredHooks,
     pub(super) rejected: Vec<RejectedHook>,
-    /// The hooks kept from a previous cluster, because the new cluster has no hooks below their prefix yet.
+    /// The hooks that keep running after the cluster was replaced, because the new cluster has no
+    /// hooks below their prefix yet.
     pub(super) held: BTreeSet<String>,
 }
 
@@ -95,8 +95,9 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
         .map_err(|error| (Rejection::Invalid, error.to_string()))
 }
 
-/// Returns whether `hook` comes from a previous cluster, and the new cluster has no trusted hook below its prefix yet.
-/// Such a hook was lost with the old cluster, rather than deliberately removed.
+/// Returns whether `hook` was lost when the cluster was replaced, rather than deliberately removed.
+/// That is assumed if it was loaded from the old cluster, and the new cluster has no trusted hook
+/// below the same prefix yet.
 fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
     let is_applied = |prefix: &String| {
         let mut keys = snapshot.keys.keys.iter();

@@ -21,7 +21,6 @@ use crate::fleet::rollout::progress::HookProgress;
 use crate::util::plural::counted;
 use serde::{Deserialize, Serialize};
 
-/// The extension of a status file.
 pub(super) const EXTENSION: &str = ".status";
 
 /// The maximum number of hooks that a summary lists by name for each condition.
@@ -30,7 +29,7 @@ const NAMED_MAX: usize = 4;
 /// The startup grace period, in seconds, before a hook that has not read its keys is reported as a problem.
 const STARTING_FOR: u64 = 10;
 
-/// Statuses by the names of their hooks.
+/// The status of each hook, by hook name.
 pub(crate) type Statuses = BTreeMap<String, HookStatus>;
 
 /// The status of one hook. Times are in seconds since 1970.
@@ -60,10 +59,12 @@ pub(crate) struct HookStatus {
     /// The inputs of the hook's templates, published in the host's report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<TemplateInputs>,
-    /// The time at which the hook was started or reloaded. Earlier releases did not record it.
+    /// The Unix time, in seconds, at which the hook was started or reloaded. `None` in a status
+    /// written by an older release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) started_at: Option<u64>,
-    /// The index up to which changes are handled; none before the cluster was reached.
+    /// The index up to which the hook has handled changes, or `None` until the hook first reaches
+    /// the cluster.
     pub(crate) index: Option<u64>,
     /// Whether the keys are not being watched, so that changes may be unknown.
     pub(crate) is_cut_off: bool,
@@ -74,16 +75,20 @@ pub(crate) struct HookStatus {
     pub(crate) cut_off_since: Option<u64>,
     /// The warning that the hook's etcd user may read only some of the watched keys.
     pub(crate) unreadable: Option<String>,
-    /// The warning that the hook finds no keys, but would with the other API or a different leading slash.
+    /// The warning that the hook's keys are missing, but exist in the other keyspace or with the
+    /// leading slash added or removed.
     pub(crate) elsewhere: Option<String>,
     /// Warnings about names in the hook's `services` setting that matched no service during its last rollout turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) unknown_services: Vec<String>,
-    /// The number of v3 keys that the hook skips because their names are unusable.
+    /// The number of v3 keys that the hook skips because of their names, for example names that are
+    /// not UTF-8.
     pub(crate) omitted_keys: usize,
-    /// The time since which commands have been running, or `None` if no command is running.
+    /// The Unix time, in seconds, since which the hook has had a command running. `None` if no
+    /// command is running.
     pub(crate) running_since: Option<u64>,
-    /// Whether template rendering was slow and has not yet completed successfully.
+    /// Whether a rendering is taking long enough to be shown in the status. It stays set until a
+    /// rendering succeeds.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_rendering: bool,
     /// The failure of the last attempt; none if it succeeded.
@@ -91,7 +96,8 @@ pub(crate) struct HookStatus {
     /// The reason why the hook refuses to apply the keys of a new cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Hold>,
-    /// The cause of the failure that made the hook restore its last good files.
+    /// Set while the hook refuses to apply keys, because the cluster was replaced and lacks keys
+    /// that the hook used.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rolled_back: Option<String>,
     /// The failure on another host that stops this hook from applying the current keys.
@@ -110,17 +116,19 @@ pub(crate) struct HookStatus {
     pub(crate) succeeded_at: Option<u64>,
     /// The PID of the process that runs the hook, and its start time in clock ticks since boot.
     pub(crate) process: Option<(u32, u64)>,
-    /// Whether the process is expected to run, so that its absence is a fault. Earlier releases did not record it.
+    /// Whether the hook's process is expected to be running. If so, a missing process is a fault.
+    /// Older releases do not write this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) should_run: bool,
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The hook's keys and progress, if it is a follower: a hook, such as a load balancer's, that
-    /// service announcers wait for. [`HookStatus::to_follower`] adds the failure flag.
+    /// The hook's keys and progress, if service announcers wait for this hook, as they do for a
+    /// load balancer's hook. [`HookStatus::to_follower`] fills in `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The keys and rollout progress of a state hook. [`HookStatus::to_progress`] adds blockers such as a lost connection.
+    /// The keys and rollout progress of a state hook. Obstacles such as a lost connection are not
+    /// stored here, but are added by [`HookStatus::to_progress`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<HookProgress>,
     /// The hook's last failure, including command output. Omitted from the status file, which is world-readable.
@@ -133,7 +141,7 @@ pub(crate) struct HookStatus {
 /// The details of why a hook is on hold: the cluster was replaced, and the new cluster lacks keys that the hook used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hold {
-    /// The id of the cluster; empty if the server has none.
+    /// The ID of the new cluster, or an empty string if the server reports no ID.
     pub(super) cluster: String,
     /// The number of keys that the hook expects in the new cluster, or 0 if its keys were not recorded.
     pub(super) expected: usize,
@@ -147,7 +155,7 @@ pub(crate) struct Hold {
     pub(super) example: Option<String>,
 }
 
-/// Consecutive failed attempts.
+/// A series of consecutive failures of a hook, as shown in its status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Failing {
     /// A short description of the latest failure, such as `exit 1`.
@@ -166,9 +174,10 @@ pub(crate) struct Failing {
 pub(crate) enum Condition {
     /// No process runs the hook.
     NotRunning,
-    /// The hook cannot reach or read its keys, or has not read them yet.
+    /// The hook cannot reach the cluster, cannot read its keys, or has not read them yet.
     Waiting,
-    /// The hook is paused, because a new cluster lacks its keys or the key that defines the hook is unusable.
+    /// The hook is paused, for one of two reasons: the host now uses a new cluster that lacks the
+    /// watched keys, or the key that defines the hook is unusable.
     Held,
     /// The hook's last attempt failed.
     Failing,
@@ -178,11 +187,10 @@ pub(crate) enum Condition {
     RolledBack,
     /// The hook keeps its files, because applying the current keys failed on another host.
     Halted,
-    /// The hook is waiting for its turn in a rollout.
     Queued,
     /// The hook is running a command or rendering its templates.
     Running,
-    /// The hook is up to date, but may read only some of its keys.
+    /// The hook is up to date, but lacks permission to read some of its keys.
     Partial,
     /// The hook has handled all changes.
     UpToDate,
@@ -272,7 +280,7 @@ impl HookStatus {
         self.should_run && self.process.is_none()
     }
 
-    /// Returns whether the file of the hook with this name was removed while the hook was not running.
+    /// Returns whether the hook `name` is not running and its hook file has been removed.
     pub(super) fn is_removed(&self, name: &str) -> bool {
         let is_gone = |directory: &Path| !self.is_configured(directory, name);
         self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
@@ -436,7 +444,7 @@ pub(crate) fn summarize(hooks: &Statuses, now: u64) -> String {
             let cause = cause.or_else(|| hook.describe_source());
             let cause = cause.or_else(|| hook.failing.as_ref().map(Failing::to_string));
             let cause = cause.or_else(|| hook.describe_delay());
-            // Writing to a string cannot fail.
+            // Ignore the result, because writing to a `String` cannot fail.
             let _ = write!(part, "{separator}{name}: {}", cause.unwrap_or_default());
         }
         part.push_str(if matching.len() > NAMED_MAX {

@@ -4,7 +4,8 @@ use super::{Condition, HookStatus, Statuses, now};
 use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
 use crate::fleet::rollout::progress::HookProgress;
 
-/// Seconds without key access before a hook is reported as unable to apply changes. Longer than a leader election.
+/// The seconds for which a hook may be unable to read its keys before it is reported as unable to
+/// apply changes. This is long enough to outlast a leader election.
 const CUT_OFF_MAX: u64 = 10;
 
 /// Converts each hook's status to an item of this host's report.

@@ -18,7 +18,9 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether this is the `hooks-from` entry and it failed to load a hook. Shadowing by a local hook is not a failure.
+    /// Returns whether this is the status of `hooks-from`, which loads hooks from keys, and the
+    /// loading has failed for any hook. A hook that is overridden by a local hook of the same name
+    /// does not count as failed.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -34,7 +36,8 @@ impl HookStatus {
         self.is_outdated && self.source_obstacle.is_some()
     }
 
-    /// Describes the problems of `hooks-from`, or the reason why a hook from a key is suspended.
+    /// Describes the host's problems with loading hooks from keys. For a hook that is paused
+    /// because its new definition is unusable, describes that problem instead.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
             let obstacle = self.source_obstacle.as_ref()?;
@@ -67,8 +70,9 @@ impl HookStatus {
         }
     }
 
-    /// Builds the `hooks-from` item of the host's report. If `hooks-from` is not running, on hold
-    /// or disconnected, the item keeps the generic hook status in `plain`.
+    /// Builds the host report's item for `hooks-from`, which loads hooks from keys. If that loader
+    /// is stopped, on hold or disconnected, returns the generic status item `plain` with `source`
+    /// attached.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

@@ -52,7 +52,7 @@ pub(crate) struct Attempt {
     can_roll_back: bool,
 }
 
-/// The part of the machine's state that is persisted to disk, so that it survives a crash.
+/// The part of the rollout state machine that is saved to disk, so that it survives a crash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Progress {
@@ -73,7 +73,8 @@ pub(crate) enum Progress {
     },
 }
 
-/// The next action for the caller, which reports the result of each action except `Wait` back to the machine.
+/// The next action that the caller must perform. After every action except `Wait`, the caller
+/// reports the result to the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
@@ -89,7 +90,8 @@ pub(crate) enum Action {
     Apply,
     /// Restore the last known-good files, run the command and verify. Then call [`Machine::rolled_back`].
     RollBack,
-    /// Sleep until the given time, if any, or until the target changes.
+    /// Sleep until the given time, if any, or until there is a different version of the keys to
+    /// apply.
     Wait(Option<Instant>),
 }
 
@@ -97,7 +99,7 @@ pub(crate) enum Action {
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Passed,
-    /// The change failed for this reason before any file was replaced.
+    /// The change failed before any file was replaced. Holds the reason.
     Untouched(String),
     /// A fault of the host, such as a full disk, stopped the change before any file was replaced.
     Unable(String),
@@ -105,7 +107,8 @@ pub(crate) enum Outcome {
     /// change.
     Postponed(String),
     Failed(String),
-    /// The change was abandoned for a newer target, which is applied in the same turn.
+    /// The change was abandoned for a newer version of the keys, which the host applies in the same
+    /// turn.
     Superseded,
 }
 
@@ -128,7 +131,7 @@ pub(crate) struct Machine {
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The latest value of [`HookFacts::confirmed`] that was sent to the cluster.
+    /// The number of the latest `rollout wait` request that this hook has confirmed to the cluster.
     confirmed: u64,
     news: Option<QueueStatus>,
     seen: u64,
@@ -199,7 +202,8 @@ impl Machine {
         }
     }
 
-    /// Sets the target. Call this only between actions, because an action may change the files that `target` describes.
+    /// Sets the state that the host should reach. Do not call this while an action is running:
+    /// `target` says whether the files on disk are current, and the action may change them.
     pub(crate) fn observe(&mut self, target: Target) {
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
@@ -224,8 +228,9 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Discards the target while the hook is on hold. In a rollout, the host then reports that it
-    /// has applied no keys, unless it has an unfinished change.
+    /// Discards the pending rendering while the hook is paused because its cluster was replaced. In
+    /// a rollout, the host then reports that it has applied no keys, unless it has an unfinished
+    /// change.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
@@ -382,7 +387,9 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the hook has never succeeded on this host, and the cluster (version 5 or later) lets it retry.
+    /// Returns whether the hook may retry because it has never succeeded on this host. This
+    /// requires cluster version 5 or later, which is the case if the cluster has sent a queue
+    /// status (`news`).
     fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.news.is_some()
     }
@@ -400,15 +407,15 @@ impl Machine {
         }
     }
 
-    /// Begins to apply the target.
+    /// Starts an attempt to apply `self.target`, the latest rendering of the keys.
     fn begin(&mut self) {
         let Some(target) = &self.target else {
             return;
         };
 
         // When retrying a hook that has never succeeded, allow a rollback if the previous attempt
-        // did. `target.can_roll_back` is unreliable here, because the failed attempt may have
-        // stopped a service that was working before.
+        // allowed one. `target.can_roll_back` is unreliable here, because the failed attempt may
+        // have stopped a service that was working before.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress
@@ -429,8 +436,8 @@ impl Machine {
         self.is_retry_ordered = false;
     }
 
-    /// Restores the progress from before [`Machine::begin`], if the change has not been applied
-    /// yet.
+    /// Undoes [`Machine::begin`] by restoring the earlier `progress`. Does nothing once the change
+    /// has been applied.
     fn cancel(&mut self) {
         if let Some(before) = self.before.take() {
             self.progress = before;
@@ -480,8 +487,9 @@ impl Machine {
             }
             Outcome::Superseded => return,
             Outcome::Postponed(reason) => {
-                // Setting `inability` triggers a report that releases the turn. Skip it if an
-                // earlier change is unfinished, because that change still needs the turn.
+                // Release the turn by setting `inability`, which is then reported to the cluster.
+                // Keep the turn if an earlier change is unfinished, because that change still needs
+                // it.
                 if before.unfinished().is_none() {
                     self.inability = Some(reason);
                 }
@@ -523,8 +531,9 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // Keep the backoff if the hook has never succeeded on this host. Its failure may not halt the rollout, so it
-            // would otherwise retry in a tight loop.
+            // Keep the backoff if the hook has never succeeded on this host. Such a failure does
+            // not always halt the rollout, so without a backoff the hook would retry in a tight
+            // loop.
             self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),

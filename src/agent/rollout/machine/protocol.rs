@@ -9,8 +9,8 @@ use crate::fleet::rollout::{
     Request, Response, RolloutStep, Verdict, View,
 };
 
-/// The polling interval for a turn, used when no watch event would announce that the turn is
-/// available. It can be short, because a refused request causes no write.
+/// The interval at which a host asks for its turn again, if no watch event will tell it when the
+/// turn is free. The interval can be short, because a refused request causes no write.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before the next request after a halt or an error.
@@ -23,8 +23,8 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Cancel the retry delay, so that the new facts are sent soon. After a failed change this is unnecessary,
-            // because the failure report carries them.
+            // Cancel the retry delay, so that the next request sends the new `facts` soon. Keep the
+            // delay after a failed change, because the failure report already includes `facts`.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -42,7 +42,8 @@ impl Machine {
         self.obstacle.as_ref().and(self.blocker.as_ref())
     }
 
-    /// Returns a request that checks whether the running change still has its turn. The machine does not need the response.
+    /// Builds a request that asks the cluster whether this host still holds its turn. The caller
+    /// need not pass the response back to this state machine.
     pub(crate) fn to_confirmation(&self) -> Option<Request> {
         let (Progress::Changing(attempt), Some(before)) = (&self.progress, &self.before) else {
             return None;
@@ -69,7 +70,8 @@ impl Machine {
         self.news.as_ref().is_some_and(|news| news.is_drained)
     }
 
-    /// Records a queue status from the watch, and resends the current request if the status has changed.
+    /// Records this host's latest status in the rollout queue. If the status has changed, schedules
+    /// the current report or turn request to be resent.
     pub(crate) fn hear(&mut self, news: QueueStatus, now: Instant) {
         if self.note_news(Some(news)) {
             self.repeat(now);
@@ -161,8 +163,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // When retrying a hook that has never succeeded, request a new turn instead of resuming the
-        // old turn as `Unfinished`. Such a hook releases its turn when it fails.
+        // A hook that has never succeeded releases its turn when it fails. For its retry, therefore
+        // request a new turn instead of resuming the old turn as `Unfinished`.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -232,7 +234,8 @@ impl Machine {
         }
     }
 
-    /// Forgets the last accepted report, so that the status shows the error instead of `UpToDate`.
+    /// Forgets that the cluster accepted this hook's last report, so that the status shows the
+    /// request error instead of `UpToDate`.
     ///
     /// Call this when the cluster refuses this host, but not during an outage.
     pub(crate) fn doubt_report(&mut self) {
@@ -249,7 +252,8 @@ impl Machine {
         if is_ask {
             self.inability = None;
         }
-        // Forget the last success report, because even a failed turn request may have overwritten it in the cluster.
+        // Forget that `Applied` was reported, so that it can be sent again. A turn request may have
+        // overwritten that report in the cluster, even if the request failed.
         if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
             self.reported = None;
         }
@@ -276,7 +280,9 @@ impl Machine {
         }
 
         match verdict {
-            // Retry twice without delay, because a stale revision is normal after a start and when a host begins to wait.
+            // The request was based on a stale revision, which is normal when the hook has just
+            // started or has just begun to wait for a turn. Retry twice without delay before
+            // pausing.
             Verdict::Outdated => {
                 self.sending.failures = self.sending.failures.saturating_add(1);
                 self.sending.at = (self.sending.failures > 2).then(|| now + PAUSE);
@@ -295,7 +301,8 @@ impl Machine {
 
                 let has_passed = self.passed.take().is_some();
                 if self.news.is_some() {
-                    // Ask again at once, because the report may have removed this host from the queue.
+                    // Allow the next request for a turn at once, because reporting this result may
+                    // have removed the host from the queue.
                     self.asking = Timer::default();
                 } else if has_passed {
                     self.asking = Timer::until(now + PAUSE);
@@ -327,7 +334,8 @@ impl Machine {
         });
         let since = same.map_or(now, |(_, since)| since);
 
-        // Poll if another host with the same name has the turn, because its turn can time out without a watch event.
+        // Poll instead of relying on the watch if another host with this host's name has the turn.
+        // That turn can time out without a watch event.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
             && self.news.as_ref().is_some_and(|news| {
                 news.is_drained || !matches!(news.place, QueuePlace::Absent | QueuePlace::Ready)

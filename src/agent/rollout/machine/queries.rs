@@ -7,7 +7,8 @@ use crate::fleet::rollout::RolloutStep;
 use crate::fleet::rollout::progress::HookFailure;
 
 impl Machine {
-    /// Returns whether the host has the files of its target, and no change is unfinished.
+    /// Returns whether the host's files match the desired version of the keys, and no change is in
+    /// progress or awaiting a rollback.
     pub(crate) fn is_current(&self) -> bool {
         let has_files = self.target.as_ref().is_some_and(|target| target.is_current);
         has_files && self.progress.unfinished().is_none()

@@ -32,7 +32,8 @@ pub(crate) struct AffectedService {
     pub(crate) key: String,
     /// Whether another instance of the service can take over this instance's traffic.
     pub(crate) is_replaceable: bool,
-    /// Whether the turn can withdraw the service. False if its announcer is too old, or an earlier attempt has withdrawn it.
+    /// Whether the turn can withdraw the service's announcement. False if the announcer is release
+    /// 0.3.0 or older, or if an earlier attempt has already withdrawn the service.
     pub(crate) can_withdraw: bool,
 }
 
@@ -48,18 +49,19 @@ pub(crate) struct Observation {
     pub(crate) services: BTreeMap<String, ServiceStatus>,
 }
 
-/// The state of one service and its announcer.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceStatus {
     pub(crate) announcement: Announcement,
-    /// Whether the announcer is still waiting for the stop delay or a follower hook, after writing or removing its key.
+    /// Whether the announcer has written or removed its key, and is still waiting for load
+    /// balancers to catch up. It waits for the stop delay, and for the hooks that watch the key.
     pub(crate) is_settling: bool,
     /// A follower hook that has not yet applied the last write or removal of the service's key.
     pub(crate) follower: Option<AwaitedFollower>,
-    /// An id that differs for each start of the announcer. Announcers before 0.4.0 have none.
+    /// An id that differs for each start of the announcer. `None` if the announcer is older than
+    /// 0.4.0.
     pub(crate) run: Option<String>,
-    /// The kind of deliberate stop, or `None` unless systemd confirms that the announcer was
-    /// stopped on request.
+    /// Whether the announcer was told to stop or to restart. `None` unless systemd confirms either
+    /// request.
     pub(crate) stop: Option<StopRequest>,
     pub(crate) unit: UnitProgress,
     pub(crate) is_taken_over: bool,
@@ -76,7 +78,8 @@ pub(crate) enum Announcement {
     Announced,
     /// The service would be announced if the host were not drained.
     Drained,
-    /// The service is not announced. The string says whether it is starting, failing or withheld.
+    /// The service is not announced. The string says why: it is starting, it is failing, or a hook
+    /// keeps it withdrawn.
     Absent(String),
     /// The announcer cannot reach the cluster, so its key may or may not exist.
     Disconnected,
@@ -85,9 +88,10 @@ pub(crate) enum Announcement {
 /// A hook that reads an announced key, and has not yet applied the key's last change.
 #[derive(Clone, Debug)]
 pub(crate) struct AwaitedFollower {
-    /// A phrase such as "the hook nginx on lb1".
+    /// The hook's description for messages, such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether the follower is failing. This is reported only after the stop delay, once all other followers have confirmed.
+    /// Whether the awaited hook is failing. The announcer reports this only after its stop delay
+    /// has passed, and all other hooks that read its key have confirmed.
     pub(crate) is_failing: bool,
 }
 
@@ -110,7 +114,8 @@ pub(crate) enum UnitProgress {
     Stopped,
     /// The unit has stopped with an error, and was not started again.
     Failed,
-    /// The unit was started and has then exited, even if systemd has restarted it since.
+    /// The unit started and then exited. This state remains even if systemd has restarted the unit
+    /// since.
     Died,
 }
 

@@ -25,8 +25,8 @@ use crate::fleet::rollout::{ListedBlocker, Response, Verdict, to_service_keys};
 /// The pause between two runs of `verify`, and between two attempts to confirm the turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause between runs of `verify` while the services are withheld. It is shorter, because they
-/// get no traffic until `verify` passes.
+/// The pause between runs of `verify` while the services' announcements are withdrawn. It is
+/// shorter than `REPEAT_PAUSE`, because the services get no traffic until `verify` passes.
 const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 
 /// The interval at which the cluster must reconfirm the turn while services are being withdrawn.
@@ -35,20 +35,24 @@ const TERMS_LIFETIME: Duration = Duration::from_secs(5);
 /// The time that a connected announcer gets to remove its key.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time after an outage in which announcers and followers are still catching up.
+/// The time after a cluster outage during which announcers, and the hooks that watch their keys,
+/// are assumed to be still catching up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time for which an outage or a slow follower can pause the timeout of the command or `verify`, or delay a
+/// The maximum time that a turn waits for a cluster outage to end, or for a slow hook that reads
+/// the service's key. Such a wait pauses the timeout of the command or `verify`, or delays a
 /// rollback.
 ///
-/// A limit is needed because the change itself may have cut the host off, so that only a rollback ends the outage.
+/// A limit is needed because the change itself may have cut the host off, so that only a rollback
+/// ends the outage.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice a started service. It counts towards [`TurnPlan::hold`].
+/// The time that an announcer normally takes to notice a started service. The [`TurnPlan::hold`]
+/// timer runs during this time, even if the service is not announced yet.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The time to keep waiting for a missing service after [`TurnPlan::hold`] has passed, even if a
-/// newer change is pending.
+/// How long to keep waiting for a service to be announced again before giving up in favor of a
+/// newer change. The time counts from the end of [`TurnPlan::hold`].
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
@@ -73,7 +77,6 @@ pub(crate) enum TurnAction {
     End(TurnEnd),
 }
 
-/// The result of a turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnEnd {
     Passed,
@@ -100,7 +103,6 @@ pub(crate) enum Loss {
     Missing(String),
 }
 
-/// The step that a turn has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TurnPhase {
     Withdrawing,
@@ -126,9 +128,10 @@ enum Task {
 struct PhaseClock {
     /// The elapsed time that counts towards the phase's timeout.
     spent: Duration,
-    /// The time for which the timeout was paused by an outage or a slow follower.
+    /// How long the timeout has been paused, either by a cluster outage or by waiting for a hook
+    /// that reads the service's key, such as a load balancer's hook.
     waited: Duration,
-    /// The elapsed time that counts towards [`TurnPlan::hold`].
+    /// The elapsed time that counts towards the period for which `verify` must keep passing.
     held: Duration,
 }
 
@@ -148,7 +151,8 @@ pub(crate) struct Turn {
     delay: Option<Delay>,
     last_outage: Option<Instant>,
     has_verified: bool,
-    /// Whether the latest run of `verify` is the final run, started after the hold time ended and the services came back.
+    /// Whether the latest run of `verify` is the final one. The final run starts after the
+    /// `healthy-for` period has ended and the services are announced again.
     is_last_verify: bool,
 }
 
@@ -185,7 +189,8 @@ impl Turn {
         self.phase
     }
 
-    /// Returns the outage or follower hook that the turn is waiting for, if any.
+    /// Returns what is delaying the turn, if anything: an outage of the daemon or cluster, or a
+    /// hook that watches the service's key, such as a load balancer's.
     pub(crate) fn delay(&self) -> Option<&Delay> {
         self.delay.as_ref()
     }
@@ -195,14 +200,15 @@ impl Turn {
         self.plan.withholds && !self.has_verified
     }
 
-    /// Lists the keys that are withdrawn before the command.
+    /// Lists the service keys that are withdrawn before the hook's command runs.
     pub(crate) fn list_withdrawn(&self) -> Vec<String> {
         self.withdrawn()
             .map(|service| service.planned.key.clone())
             .collect()
     }
 
-    /// Returns whether the turn continues after `verify` passes, to wait for the hold time or for services to come back.
+    /// Returns whether the turn must keep waiting after `verify` first passes, either for
+    /// `healthy-for` to elapse or for services to be announced again.
     pub(crate) fn has_return(&self) -> bool {
         !self.plan.hold.is_zero() || !self.services.is_empty()
     }
@@ -222,7 +228,8 @@ impl Turn {
         };
     }
 
-    /// Records the response to [`TurnAction::Confirm`], or none if the cluster did not respond.
+    /// Records the cluster's response to [`TurnAction::Confirm`]. `response` is `None` if the
+    /// cluster did not respond.
     pub(crate) fn confirmed(&mut self, response: Option<&Response>, now: Instant) {
         self.task = Task::Due(now + REPEAT_PAUSE);
         let Some(response) = response else {
@@ -269,7 +276,8 @@ impl Turn {
         let elapsed = now.saturating_duration_since(self.now);
         self.now = now;
 
-        // Ignore an outage if no announced service is affected, because the turn then needs nothing from the cluster.
+        // Ignore a cluster outage if the change affects no announced service, because the turn then
+        // needs nothing from the cluster.
         let outage = observed.find_outage();
         let is_outage = outage.is_some() && !self.services.is_empty();
         if is_outage {
@@ -294,7 +302,8 @@ impl Turn {
             }
         }
 
-        // Pause the hold time until withheld services are announced again, because some faults only show under load.
+        // Do not count time towards `healthy-for` until the services that the hook withdrew are
+        // announced again, because some faults only show under load.
         let lacks_traffic = self.plan.withholds
             && self.clock.spent > FIRST_CHECK_DELAY
             && self.find_missing().is_some();
@@ -315,8 +324,8 @@ impl Turn {
 
     fn is_clock_paused(&self) -> bool {
         // Resume the timeout once it has been paused for `EXTENSION_MAX`, because the change itself
-        // may have caused the outage. Waits for withheld services to be withdrawn or announced
-        // again are exempt from this limit.
+        // may have caused the outage. This limit does not apply while the turn waits for its own
+        // withdrawal or re-announcement of the services.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -407,7 +416,8 @@ impl Turn {
         service.may_be_announced() || service.status.is_settling
     }
 
-    /// Describes why `service` cannot be withdrawn, if a follower hook is failing or the announcer has not reacted in time.
+    /// Describes why `service` cannot be withdrawn: either a hook that watches its key is failing,
+    /// or its announcer has not reacted in time. Returns `None` if neither is the case.
     fn find_withdrawal_fault(&self, service: &TrackedService) -> Option<String> {
         let key = &service.planned.key;
         if let Some(follower) = &service.status.follower
@@ -445,7 +455,8 @@ impl Turn {
             return self.begin_return();
         }
 
-        // Let `verify` run briefly before a newer change supersedes it, or nothing would pass while the keys keep changing.
+        // End the turn if a newer change has arrived, but first give `verify` a short time to pass.
+        // Otherwise no turn could succeed while the keys keep changing.
         if observed.has_newer_files && self.clock.spent + self.clock.waited >= REPEAT_PAUSE {
             return TurnAction::End(TurnEnd::Superseded);
         }
@@ -483,7 +494,8 @@ impl Turn {
 
     fn await_return(&mut self, observed: &Observation) -> TurnAction {
         if self.task == Task::Failed {
-            // Restart verification after an outage instead of failing, because `verify` may depend on the announcement.
+            // Restart verification if the cluster or the daemon was recently unreachable. `verify`
+            // may have failed only because the service could not be announced.
             if self.has_recent_outage() {
                 return self.continue_with(TurnPhase::Verifying, observed);
             }
@@ -518,7 +530,7 @@ impl Turn {
         }
     }
 
-    /// Checks whether the services are announced again and the hold time has passed.
+    /// Checks whether the services are announced again and the `healthy-for` period has passed.
     ///
     /// Returns `Ok(None)` to keep waiting, and `Err` to end the turn at once. `Ok(Some(_))` is a
     /// success that a final run of `verify` must still confirm.

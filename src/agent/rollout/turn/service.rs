@@ -1,4 +1,5 @@
-//! Follows one service through a turn, to tell a restart and a deliberate stop from a crash.
+//! Tracks one service during a rollout turn, to distinguish a crash from a restart or a deliberate
+//! stop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +22,8 @@ const TAKEOVER_GRACE: Duration = Duration::from_secs(15);
 pub(super) struct TrackedService {
     pub(super) planned: AffectedService,
     pub(super) status: ServiceStatus,
-    /// All announcer run ids seen so far. A set is needed, because a killed announcer's status can reappear later.
+    /// The IDs of all announcer processes seen so far, used to detect a restart. Keeping only the
+    /// last ID is not enough, because a killed announcer's status can reappear later.
     runs: BTreeSet<String>,
     /// Whether an announcer has started since the command began.
     has_started: bool,
@@ -38,9 +40,10 @@ pub(super) struct TrackedService {
 pub(super) enum ReturnProgress {
     /// The service is announced again, or is not expected back.
     Complete,
-    /// The service is in a transient state that ends by itself, so no timeout applies.
+    /// The service is stopping, may be about to restart, or is waiting for load balancers to add
+    /// it. These states end by themselves, so no timeout applies.
     Settling,
-    /// The service is not announced, and has this status.
+    /// The service is not announced. The string describes the state of its announcer.
     Missing(String),
 }
 
@@ -101,17 +104,18 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // The unit was started and has exited again. Count that as a crash, unless an announcer
-            // started during this turn reports a requested stop. An older announcer's stop request
-            // is irrelevant, because it predates the unit's start.
+            // The unit was started and has exited again. Count that as a crash, unless the
+            // announcer reports a requested stop. Believe that report only if the announcer was
+            // started during this turn, because an earlier announcer's report predates the unit's
+            // start.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // Count a unit that is stopped after a restart request as dead, because it must have
-            // started and exited. It shows as `Stopped` instead of `Died` because systemd forgets
-            // the start time after a clean exit.
+            // Count the unit as dead if it is stopped after a restart request, because it must have
+            // started and exited. Its state is `Stopped` instead of `Died` only because systemd
+            // forgets the start time after a clean exit.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
             // The unit's state is inconclusive, so infer a crash from an unrequested exit of the
@@ -125,7 +129,8 @@ impl TrackedService {
         }
     }
 
-    /// Returns whether the service has died, and no other host has taken it over or is still expected to.
+    /// Returns whether the service has died without a failover. Returns false while another host is
+    /// still expected to take it over.
     pub(super) fn is_lost(&self, timeout: Duration) -> bool {
         let Some(dead_for) = self.dead_for else {
             return false;

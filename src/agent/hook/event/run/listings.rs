@@ -15,7 +15,8 @@ use crate::util::backoff::{Backoff, jitter};
 use crate::util::plural::counted;
 
 impl Run {
-    /// Starts the watch from the saved `ledger` or from a fresh listing, and queues any initial changes.
+    /// Starts the watch, and queues any initial changes. Resumes from `ledger`, the saved record of
+    /// handled changes, or else from a fresh read of all keys.
     pub(super) async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), ReadError> {
         let resumes = ledger.is_some();
         if let Some(ledger) = ledger {
@@ -29,7 +30,8 @@ impl Run {
         }
 
         let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
-        // A hook retries until the keys can be read; `exec-watch` reports the error.
+        // Retry until the keys can be read if this is a hook. `exec-watch`, whose plan has no name,
+        // returns the error instead.
         let mut listing = match self.plan.name {
             Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
             None => read().await?,
@@ -63,7 +65,8 @@ impl Run {
             .is_of_another(self.client.cluster_id().as_deref())
     }
 
-    /// Stores the cluster ID from the client's last response in the ledger, unless the ledger already has an ID.
+    /// Records the cluster ID from the client's last response in the hook's saved progress, unless
+    /// an ID is already recorded.
     pub(super) fn note_cluster(&mut self) {
         if self.ledger.cluster().is_none() {
             self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());
@@ -71,7 +74,8 @@ impl Run {
         }
     }
 
-    /// Reports the listing's warnings, and resets the ledger if the listing comes from a new cluster or a replaced store.
+    /// Reports the listing's warnings. If the listing comes from a new cluster or a replaced store,
+    /// also resets the record of handled changes.
     fn note_store(&mut self, listing: &Listing) {
         self.report(listing);
 
@@ -123,14 +127,15 @@ impl Run {
                 }
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
-            // Ignore a listing from a replaced store or another cluster. The watch breaks in that
-            // case too, and the replacement is detected when it reconnects.
+            // Ignore a listing from a replaced store or another cluster. Either case also breaks
+            // the watch, so the hook handles it when the watch reconnects.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
     }
 
-    /// Queues `items` at the already handled index, so that handling them does not advance the watch.
+    /// Queues `items` with the last handled index as their position, so that handling them does not
+    /// advance the hook's position in the watch.
     fn enqueue_past(&mut self, items: Vec<Item>) {
         let position = self.ledger.handled();
         self.backlog = items
@@ -139,8 +144,10 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes recovered after a gap in the event history. If `read` is `None`, the
-    /// history was compacted again, so this restarts the watch to learn the new oldest revision.
+    /// Queues the changes recovered after a gap in the event history.
+    ///
+    /// `read` is `None` if the history was compacted again meanwhile. The watch is then restarted,
+    /// to learn the oldest revision that is still available.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -154,8 +161,8 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // Make the changes that were handled out of order run again, because the listing may
-            // hold older values that undo their effect.
+            // Forget which changes were handled out of order, so that their commands run again. The
+            // listing may hold older values, which would undo the effect of those changes.
             self.ledger.forget_ahead();
         }
 
@@ -172,8 +179,9 @@ impl Run {
             self.ledger.restart_at(listing.index.saturating_sub(1));
         }
 
-        // Give all listed changes the same position, so that the ledger advances only when all of
-        // them are handled. If the hook restarts before then, it lists the keys again.
+        // Give all changes from the listing the same index, so that the saved progress advances
+        // only when all of them are handled. If the hook restarts before then, it lists the keys
+        // again.
         let position = self.ledger.handled().saturating_add(1);
         for item in &mut items {
             item.position = position;

@@ -35,10 +35,10 @@ use crate::util::backoff::jitter;
 /// The delay before a watch or a read is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// An error that ends a watch before the shutdown.
+/// An error that stops an event hook although no shutdown was requested.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RunError {
-    /// The cluster cannot be reached, or refused the watch.
+    /// The cluster is unreachable or has refused the watch.
     #[error("{0}")]
     Cluster(ReadError),
     /// The state file cannot be used.
@@ -47,7 +47,6 @@ pub(crate) enum RunError {
     /// The task of the watch panicked.
     #[error("watch failed: {0}")]
     Lost(JoinError),
-    /// No signal handler can be installed.
     #[error("cannot install a signal handler: {0}")]
     Signal(std::io::Error),
 }
@@ -78,9 +77,11 @@ struct Run {
     exit_code: Option<u8>,
     /// Whether all keys were read just before the current watch was requested.
     has_listed: bool,
-    /// Whether the keys must be reread and compared with the ledger, because the hook's permissions may have changed.
+    /// Whether to reread the keys and compare them with the versions already handled. This finds
+    /// changes that the watch skipped while the hook lacked read permission.
     needs_audit: bool,
-    /// Whether a listing was compared with the ledger since the last possible gap in the events.
+    /// Whether all keys have been reread and compared with the record of handled changes since the
+    /// watch last may have missed events.
     is_audited: bool,
     /// The warnings printed so far, kept to avoid repeating them.
     warnings: Warnings,
@@ -291,7 +292,7 @@ impl Run {
         self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
     }
 
-    /// Returns whether no key is known, except for the hook's own directory.
+    /// Returns whether the hook knows of no existing key, apart from the watched directory itself.
     fn seems_empty(&self) -> bool {
         let mut known = self.ledger.known().iter();
         known.all(|(key, version)| *key == self.plan.subject.key && version.digest.is_none())
@@ -301,7 +302,8 @@ impl Run {
         self.needs_audit && matches!(self.source, Source::Watch(_)) && self.is_idle()
     }
 
-    /// Returns whether a full read of the keys is needed and no pending change delays it.
+    /// Returns whether to list all keys again now. A needed listing waits until all received
+    /// changes are handled.
     fn may_relist(&self) -> bool {
         matches!(self.source, Source::Relist(_)) && self.is_idle()
     }
@@ -342,7 +344,8 @@ impl Run {
                     self.lookout.set_omitted(self.omitted.len());
                 }
 
-                // Register all events of a revision together, so that it counts as handled only after its last event.
+                // Register all events of a revision together, so that the revision counts as
+                // handled only after its last event.
                 let new = items.into_iter().filter(|item| self.ledger.take_item(item));
                 self.backlog.extend(new);
                 self.ledger.skip_to(index);

@@ -13,25 +13,25 @@ use crate::agent::hook::v3::Warnings;
 use crate::client::Node;
 use crate::util::user_file;
 
-/// The host for which templates are rendered.
+/// The host name and address that templates see when they are rendered offline.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OfflineHost {
     pub(crate) name: Option<String>,
     pub(crate) address: Option<String>,
 }
 
-/// The result of rendering one hook.
 #[derive(Debug)]
 pub(crate) struct OfflineRendering {
     /// The text of each template, in the order of the hook file.
     pub(crate) texts: Result<Vec<String>, PrepareError>,
-    /// The warnings about the keys and the templates.
     pub(crate) warnings: Vec<String>,
 }
 
-/// Renders a hook as the hook service would if the store contained only `keys`. If a key is repeated, its last value wins.
+/// Renders a hook as the hook service would if the store contained only `keys`. If a key is
+/// repeated, its last value wins.
 ///
-/// A relative `source` is below `directory`. `env()` sees only the `environment` of the hook file.
+/// A template's relative `source` path is resolved against `directory`. The template function
+/// `env()` sees only the hook's `environment` setting.
 pub(crate) fn render_offline(
     name: &str,
     hook: &Hook,
@@ -104,7 +104,8 @@ fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
         Some(_) | None => false,
     };
 
-    // Iterate in reverse so that the last value of a repeated key wins, because the tree keeps the first duplicate.
+    // Iterate in reverse, so that the last value of a repeated key wins. `Tree::new` keeps the
+    // first value that it sees.
     let mut nodes = Vec::new();
     for (key, value) in keys.iter().rev() {
         let key = clean(key);

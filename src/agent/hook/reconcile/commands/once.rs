@@ -39,7 +39,8 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The pause between two attempts to take the lock in [`lock_gate`].
+/// The polling interval for the lock that makes a starting hook service wait for `etcdctl hook
+/// write`; see [`lock_gate`].
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
@@ -48,7 +49,7 @@ pub(crate) enum OnceError {
     /// A temporary obstacle, such as an outage or a halted rollout. Files that the hook has written before stay usable.
     #[error("{0}")]
     Blocked(String),
-    /// A fault of a template, a check or this host.
+    /// A failure caused by a template, a `check` command or a problem on this host.
     #[error("{0}")]
     Failed(String),
 }
@@ -78,8 +79,8 @@ impl From<ApplyError> for OnceError {
 ///
 /// # Errors
 ///
-/// [`OnceError::Blocked`] if the files are still missing at the deadline. [`OnceError::Failed`] is
-/// returned without retrying.
+/// - [`OnceError::Blocked`]: the files are still missing at the deadline.
+/// - [`OnceError::Failed`]: a template, a check or this host is at fault. This is not retried.
 pub(crate) async fn write_once(
     plan: StatePlan,
     client: &Arc<Client>,
@@ -212,7 +213,7 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
     }
 
     // Render the current keys, because there are no saved files to restore. Install the result only
-    // if it equals what the hook last wrote, and no change is failed or unfinished.
+    // if it equals what the hook last wrote, and the hook has no failed or unfinished change.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -270,7 +271,8 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
 
 /// Fails unless the rollout allows a new host to apply the `prepared` rendering without a turn.
 async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
-    // Refuse with partial read access, because the cluster lists a rollout only for a user who may read all of its keys.
+    // Refuse if the user may read only some of the hook's keys. The cluster does not list the
+    // rollout for that user, so its state cannot be checked.
     if prepared.is_partial || matches!(prepared.gap, Some(Gap::Below | Gap::Stale)) {
         return Err(OnceError::blocked(
             "the user may read only a part of the keys, so the state of the rollout is unknown; start etcd-hooks.service",
@@ -293,7 +295,8 @@ async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), Onc
     }
 }
 
-/// Returns the reason why a new host may not apply `state` without a turn, if any.
+/// Returns the reason, if any, why a new host may not apply its keys without a turn. `state` is the
+/// digest of those keys.
 fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
     if rollout.halt.is_some() {
         return Some("the rollout is halted");
@@ -351,15 +354,17 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         return true;
     }
 
-    // Do not require the file of a new template, which may have to wait for a turn.
+    // Require only the files that the hook has written before. The file of a newly added template
+    // may not be written until the host gets its turn.
     let mut dests = plan.files.iter().map(|file| &file.dest);
     let written: Vec<&PathBuf> = dests
         .clone()
         .filter(|dest| record.files.contains_key(*dest))
         .collect();
     if written.is_empty() {
-        // No file is recorded yet, so rely on the pending command. That flag is saved just before
-        // the temporary files are renamed into place, so also check that they are gone.
+        // The state file lists no output files yet, so use `is_command_pending` as evidence that
+        // they were written. That flag is saved just before the temporary files are renamed into
+        // place, so also check that no temporary file remains.
         let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
         record.is_command_pending && dests.all(is_replaced)
     } else {
@@ -374,7 +379,8 @@ fn has_good_files(plan: &StatePlan, record: &RenderRecord) -> bool {
     }
 }
 
-/// Returns a message that the hook service manages the files, with the reason for any delay.
+/// Returns a message saying that the hook service manages the files. The message includes the
+/// reason for any delay.
 fn describe_service(plan: &StatePlan) -> String {
     let status = status::read(&plan.state.with_extension("status"));
     let mut status = status.unwrap_or_default();

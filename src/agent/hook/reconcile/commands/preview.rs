@@ -30,7 +30,6 @@ const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 /// A file that a hook would write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preview {
-    /// The destination of the rendered file.
     pub(crate) path: PathBuf,
     /// The difference to the file on disk, in the unified format; empty if there is none.
     pub(crate) diff: String,
@@ -44,7 +43,7 @@ pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(crate) struct Previewer<'a> {
     trees: BTreeMap<Vec<Subject>, Arc<Tree>>,
     changes: Vec<(&'a str, Option<&'a [u8]>)>,
-    /// The time that the diffs have taken so far.
+    /// The total time spent computing diffs so far, which counts against `DIFF_TIME_MAX`.
     diff_time: Duration,
 }
 

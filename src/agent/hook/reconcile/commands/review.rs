@@ -1,7 +1,9 @@
-//! Checks a key change against the hooks that hosts report to the cluster. It needs no access to the hook files.
+//! Checks a key change against the hooks that hosts report to the cluster, without access to the
+//! hook files.
 //!
-//! Type mistakes depend on values, so the stored templates are rendered. A rendering is *exact* if it has all the keys and
-//! variables that the host has. Only an exact rendering can refuse a change.
+//! The check renders the templates that are stored in keys, because type errors show only with
+//! actual values. A rendering is *exact* if it has all the keys and variables that the host has.
+//! The change is refused only for an error in an exact rendering.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -29,7 +31,8 @@ use crate::util::user_file::excerpt;
 /// The time budget of a review. No new rendering starts after it is used up.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
 
-/// The placeholder for a value that the caller may not read. It is a valid number, flag and JSON document.
+/// The placeholder for a value that the caller may not read. It parses as a number, as a boolean
+/// and as JSON.
 const STAND_IN: &[u8] = b"1";
 
 /// The effect that a finding has on the reviewed change.
@@ -42,25 +45,28 @@ pub(crate) enum Severity {
     Note,
 }
 
-/// The findings about one change.
+/// A check of a proposed key change against the hosts' hooks, with the errors and warnings found so
+/// far.
 pub(crate) struct Review<'a> {
     client: &'a Client,
     changes: &'a [KeyChange<'a>],
     hides_values: bool,
     deadline: Instant,
-    /// The cached listing of each subject; `None` if the subject could not be read.
+    /// The cached contents of each watched key or subtree. `None` means that the read failed.
     listings: BTreeMap<Subject, Option<Tree>>,
-    /// Each finding, with the first hook and host that it concerns.
+    /// The severity and message of each finding, mapped to a description of the first hook and host
+    /// that it affects.
     pub(crate) findings: BTreeMap<(Severity, String), String>,
 }
 
-/// The keys of one hook after the change.
+/// The keys that one hook would see if the reviewed change were applied.
 #[derive(Default)]
 struct HookKeys {
     values: BTreeMap<Vec<u8>, Vec<u8>>,
-    /// The keys that the caller cannot read completely.
+    /// The watched keys or prefixes that the caller can read only in part, or not at all.
     unreadable: Vec<Subject>,
-    /// The keys whose value is [`STAND_IN`].
+    /// The keys that the caller may not read, and whose values are therefore replaced by the
+    /// placeholder [`STAND_IN`].
     stand_ins: Vec<String>,
 }
 
@@ -133,7 +139,8 @@ impl<'a> Review<'a> {
             }
 
             if let Some(Err(error)) = value.map(|document| check_vars(key, document)) {
-                // Only warn if no known host reads the key, because a key with another purpose can match `${host}` too.
+                // Downgrade the error to a warning if no known host reads the key. The key may be
+                // unrelated, and match a `${host}` pattern only by chance.
                 let is_read = hook.hosts.iter().any(|host| {
                     inputs
                         .vars
@@ -186,7 +193,8 @@ impl<'a> Review<'a> {
                 }
                 true
             }
-            // Report no error if the template compiles as Ansible, because the hook's `syntax` is unknown.
+            // The hook's `syntax` setting is unknown, so report no error if the template is valid
+            // in Ansible's syntax.
             Err(_) if is_guessed && compile(true).is_ok() => false,
             Err(error) => {
                 self.add(Severity::Error, error.to_string(), &origin);
@@ -273,15 +281,17 @@ impl<'a> Review<'a> {
                 Err(error @ PrepareError::Render(SandboxError::Runaway(..))) => {
                     return self.add(Severity::Warning, error.to_string(), &origin);
                 }
-                // Ignore the error, because the template may read keys that are missing from the inferred inputs.
+                // Ignore the error, because the hook's watched keys were only guessed. The template
+                // may read a key that the guess has missed.
                 Err(_) if is_guessed => return,
                 Err(error) => return self.add_failure(&error, keys, is_exact, &origin),
             }
         }
     }
 
-    /// Records a failed rendering as a finding. Only a mistake in the template blocks the change, because other causes
-    /// may be temporary. For example, the next change may set a missing key.
+    /// Adds a failed rendering to the review's results. Only a mistake in the template blocks the
+    /// change, because other causes may be temporary. For example, the next change may set a
+    /// missing key.
     fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
         let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);
@@ -379,7 +389,8 @@ impl HookKeys {
     }
 }
 
-/// Returns the message of a failed rendering. With `hides_source`, it quotes nothing of the template.
+/// Returns the error message of a failed rendering. If `hides_source` is set, omits any detail that
+/// could quote the template.
 pub(crate) fn describe_error(error: &PrepareError, hides_source: bool) -> String {
     let text = error.to_string();
     let may_quote = matches!(error, PrepareError::Render(SandboxError::Template(_)))
@@ -410,7 +421,8 @@ fn to_subjects(inputs: &TemplateInputs) -> Vec<Subject> {
     inputs.keys.iter().map(to_subject).collect()
 }
 
-/// Builds a hook from the reported `inputs` and one template. Returns `None` if they do not form a valid hook.
+/// Reconstructs a single-template hook from the settings that a host has reported. Returns `None`
+/// if the result is not a valid hook.
 fn to_hook(inputs: &TemplateInputs, template: &StoredTemplate) -> Option<Hook> {
     let syntax = if template.is_ansible {
         "ansible"

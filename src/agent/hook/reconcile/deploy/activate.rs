@@ -33,7 +33,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The retry interval for acquiring the host-wide lock on rollout commands.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The shortest wait that is logged. Brief waits are part of every turn.
+/// The time for which a turn must be delayed before the reason is logged. Shorter delays are
+/// normal.
 const NOTABLE_DELAY: Duration = Duration::from_secs(2);
 
 /// The parameters for applying one change or rollback.
@@ -42,21 +43,24 @@ pub(crate) struct TrialTerms {
     pub(crate) is_rollback: bool,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
-    /// Whether the commands of other rollouts must not run at the same time.
+    /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
+    /// from overlapping.
     pub(crate) is_exclusive: bool,
-    /// A receiver for new renderings, and the digest of the current rendering. If a different
-    /// rendering arrives, the hook stops waiting for `verify`.
+    /// A receiver for new renderings, and the digest of the rendering that is being applied. If a
+    /// rendering with another digest arrives, the hook stops waiting for `verify`.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
-    /// The conditions under which the cluster granted the turn. Empty below cluster version 6.
+    /// The facts about the fleet that the cluster sent with the turn, such as which services may be
+    /// withdrawn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
     /// Whether this rollback undoes a failed change. If so, it prefers the files that last
     /// succeeded on all hosts to this host's own last good files.
     pub(crate) undoes_change: bool,
-    /// Whether `verify` is known to fail with the last good files, so that it cannot confirm a rollback.
+    /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
+    /// files.
     pub(crate) skips_verify: bool,
-    /// The rollout group, and the request that confirms that this host still holds the turn.
+    /// The rollout, and the request with which this host checks that it still holds its turn.
     pub(crate) confirmation: Option<(Group, Request)>,
 }
 
@@ -76,7 +80,7 @@ pub(crate) struct Activation {
     failure: Option<(Outcome, String)>,
     has_newer_files: bool,
     delay: Option<Delay>,
-    /// The time at which the present delay is logged.
+    /// The time at which to log `delay`, if the turn is still delayed by then.
     log_at: Option<Instant>,
 }
 
@@ -176,9 +180,11 @@ impl Attempt {
         }
     }
 
-    /// Runs `verify` once, and returns whether it passes. Returns `None` if there is no `verify`, or it times out or is stopped.
+    /// Runs `verify` once, and returns whether it passes. Returns `None` if the hook has no
+    /// `verify`, or if the command times out or is stopped.
     pub(crate) async fn probe_service(&self) -> Option<bool> {
-        // Use the previous hook version's `verify` while its files are in place, because the new `verify` may not fit them.
+        // If the hook's definition has changed but the old files are still in place, run the old
+        // definition's `verify`. The new `verify` may not work with those files.
         let previous = self.plan.find_previous(&self.record);
         let mut spec = match previous {
             Some(previous) if !self.record.is_command_pending => previous.verify.clone()?,
@@ -199,8 +205,9 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // Treat one announced service as recovery, to avoid restarting what may be its last healthy
-        // instance. Any services that are still missing may belong to other hooks.
+        // Count the host as recovered if any of its services is announced, because another restart
+        // could take down that service's last healthy instance. The services that are still missing
+        // may belong to other hooks.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -234,9 +241,9 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Take a lease that withholds no service, to tell announcers that a turn is
-                // running. Ignore an error: the lease only makes a stopping announcer wait longer
-                // for the cluster.
+                // Write a lease file that lists no services, only to tell announcers that a turn is
+                // running. Ignore an error, because the file's only effect is that a stopping
+                // announcer waits longer for an unreachable cluster.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -319,12 +326,14 @@ impl Attempt {
             return;
         }
 
-        // Prefer an earlier failure to a timeout, because its output is more informative.
+        // Do not let a timeout overwrite an earlier failure, because the earlier output is more
+        // informative.
         if activation.failure.is_none() || !matches!(outcome, Outcome::TimedOut(_)) {
             activation.failure = Some((outcome, self.output.take()));
         }
 
-        // Probe the cluster, so that an outage that has just begun is not mistaken for a failure of the service.
+        // Check whether the cluster is reachable, so that a new cluster outage is not mistaken for
+        // a failure of the service.
         if activation.turn.phase() == TurnPhase::Returning {
             activation.observer.probe_cluster().await;
         }

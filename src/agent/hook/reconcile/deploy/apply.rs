@@ -50,11 +50,12 @@ pub(crate) struct Attempt {
     pub(crate) recovery: TrialRecovery,
 }
 
-/// In-memory state that is kept between attempts. It provides the files and disk space for a
-/// rollback, and avoids needless restarts.
+/// The state that a hook keeps in memory between attempts to apply a change. It holds the files and
+/// reserved disk space for a rollback, and lets a retry avoid restarting the service needlessly.
 #[derive(Default)]
 pub(crate) struct TrialRecovery {
-    /// The successfully applied files that have not yet been saved to disk as the last good files.
+    /// The files that were last applied successfully, until they have been saved to disk for a
+    /// future rollback.
     pub(crate) unsaved: Option<FileSet>,
     /// The files that last succeeded on all hosts.
     /// Set only while a rollback uses them instead of this host's last good files.
@@ -62,14 +63,14 @@ pub(crate) struct TrialRecovery {
     /// Open handles to the replaced files. They keep the files' disk blocks allocated, which
     /// reserves space for a rollback.
     pub(crate) replaced: Vec<File>,
-    /// Whether the last rollback's command succeeded.
-    /// If so, a retry first checks whether the service was just slow to start.
+    /// Whether the last rollback failed after its command had succeeded. If so, a retry first
+    /// checks whether the service was just slow to start.
     pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
 
-/// The services that the hook currently keeps from being announced, and the lease that enforces
-/// this.
+/// The services that the hook currently keeps from being announced, and the lease file that tells
+/// their announcers so.
 #[derive(Default)]
 pub(crate) struct Withheld {
     pub(crate) lease: Option<Withholding>,
@@ -79,17 +80,17 @@ pub(crate) struct Withheld {
 /// A pending change whose new files are written and checked.
 pub(crate) struct Change {
     index: u64,
-    /// The digest of the key listing.
+    /// The digest of the watched keys. Empty for a hook with templates.
     tree: String,
     /// The digest of each rendered file, by destination.
     pub(crate) digests: BTreeMap<PathBuf, String>,
     is_partial: bool,
-    /// Whether the keys of a hook without templates have changed.
+    /// Whether the watched keys have changed. Used only for a hook without templates.
     has_key_changes: bool,
     pub(crate) new: Vec<NewFile>,
     /// A log line for each file whose content changes.
     lines: Vec<String>,
-    /// Whether the command runs even if nothing differs.
+    /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
     /// The renderings of externally edited files, which `drift: report` does not overwrite.
     pub(crate) edited: Vec<Rendered>,
@@ -119,7 +120,7 @@ impl Change {
     }
 }
 
-/// The failure of an attempt.
+/// The reason why a hook could not apply its keys.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     #[error("{0}")]
@@ -134,7 +135,6 @@ pub(crate) enum ApplyError {
     /// A template's check rejected the new file for this path.
     #[error("the check of the new {0} {1}; no file was replaced")]
     Check(String, Outcome),
-    /// The hook's check refused the new files.
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
     /// The hook's command failed. Contains its name and its outcome.
@@ -148,7 +148,8 @@ pub(crate) enum ApplyError {
     Relapse(u64, Outcome),
     #[error("{0}")]
     Return(Loss),
-    /// The command could not begin, for a reason that is not the fault of the change, such as a failed withdrawal.
+    /// The hook's command was not started, for a reason unrelated to the change. For example, the
+    /// service's announcement could not be withdrawn.
     #[error("postponed: {0}")]
     Postponed(String),
     #[error("stopped waiting for the service, because a key change alters the rendered files")]
@@ -318,7 +319,7 @@ impl Attempt {
         })
     }
 
-    /// Renames the new files over the old ones, unless the hook's check fails.
+    /// Runs the hook's `check`, and renames the new files over the old files if it passes.
     pub(crate) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
         Box::pin(self.check_together(change)).await?;
         for warning in change.new.iter().flat_map(|file| &file.link_warning) {
@@ -350,7 +351,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Saves the backups, and records that the command is pending. Returns the new files.
+    /// Backs up the old files, and records that the hook's command has yet to run. Returns the new
+    /// files, ready to be moved into place.
     async fn begin_replacing(&mut self, change: &mut Change) -> Result<Vec<NewFile>, ApplyError> {
         let mut new = std::mem::take(&mut change.new);
         self.select_backups(&mut new);
@@ -387,7 +389,8 @@ impl Attempt {
             return writing.await;
         }
 
-        // Persist the pending flag before replacing files, so that the command still runs after a crash.
+        // Save `is_command_pending` before replacing files, so that the command still runs after a
+        // crash.
         if !overlaps_disk_work(&self.plan) {
             let new = writing.await?;
             self.save().await?;
@@ -398,7 +401,8 @@ impl Attempt {
         let (new, saved) = tokio::join!(writing, self.save());
         if new.is_err() && saved.is_ok() {
             self.record = before;
-            // Ignore an error, because it only causes one extra run of the command.
+            // Ignore a failure to save. The command then stays marked as pending, which only causes
+            // one extra run.
             let _ = self.save().await;
         }
         let new = new?;
@@ -429,8 +433,9 @@ impl Attempt {
     /// last succeeded, because a new backup would overwrite the last working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // Fill in `working` for a state file from an older release, which lacks it. Use
-            // `files`, because those releases saved it just before replacing the files.
+            // State files from older releases lack `working`, the digests of the files before the
+            // pending change. Copy the digests from `record.files`, which those releases saved just
+            // before replacing the files.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
@@ -505,7 +510,8 @@ impl Attempt {
 
 /// Returns whether disk syncs may run concurrently. They stay sequential for a hook that may have to undo its change.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
-    // Limit the number of files, because concurrent syncing keeps up to three more descriptors open for each.
+    // Limit the number of files, because concurrent syncing keeps up to three extra descriptors
+    // open per file.
     const FILES_MAX: usize = 8;
 
     !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
@@ -525,11 +531,13 @@ fn write_new(
     record: &RenderRecord,
     files: Vec<Rendered>,
 ) -> Result<Differing, WriteError> {
-    // Restore the old files first, in case an earlier attempt failed to do so.
+    // Restore the old files first, in case an earlier attempt installed new files for the hook's
+    // `check` and failed to revert them.
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // Sync and close the new files at once if there are checks, because a file that is open for writing cannot be executed.
+    // If there are checks, sync and close the new files at once. A check may execute its file,
+    // which fails while the file is open for writing.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 

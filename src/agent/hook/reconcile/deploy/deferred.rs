@@ -14,15 +14,17 @@ use crate::agent::hook::reconcile::output::{NewFile, WriteError, rename_all, syn
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::backup;
 
-/// The disk work that remains after the files are renamed. Dropping it does not cancel the syncs.
+/// The disk work that remains after the new files are renamed into place. Dropping this value does
+/// not cancel the disk syncs.
 pub(crate) struct DeferredWork {
-    /// Open handles to the replaced files. They postpone freeing the files' disk blocks, which can
-    /// take as long as a sync.
+    /// Open handles to the replaced files. Keeping the files open postpones the freeing of their
+    /// disk blocks, an operation that can be as slow as a sync.
     replaced: Vec<File>,
     syncing: JoinHandle<Result<(), WriteError>>,
 }
 
-/// Opens the files that a change is about to replace: the state file, the old output files, and their backups.
+/// Opens the files that a change is about to replace: the state file, the old output files, and
+/// their backups. Holding them open postpones the slow freeing of their disk blocks.
 pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
     let old = new.iter().map(|file| file.old.to_path_buf());
     let backups = new
@@ -52,7 +54,8 @@ impl DeferredWork {
         })
     }
 
-    /// Frees the replaced files, and waits until the new ones are durable.
+    /// Closes the replaced files, which frees their disk blocks. Then waits until the new files are
+    /// durable.
     pub(crate) async fn finish(self) -> Result<Result<(), WriteError>, JoinError> {
         let Self { replaced, syncing } = self;
         spawn_blocking(move || drop(replaced)).await?;

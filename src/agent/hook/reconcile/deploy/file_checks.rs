@@ -17,10 +17,11 @@ use crate::agent::hook::shutdown::Stage;
 /// The timeout for acquiring a service's lock. It prevents a deadlock if the hook that holds the lock waits for this hook.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The pause between two attempts to take the lock.
+/// The polling interval while another hook holds a service's lock.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The time that a service gets to read its files after another hook's command, which may only have sent a signal.
+/// The pause after another hook has released the service's lock. That hook's command may only have
+/// sent a reload signal, so the service needs time to read its files.
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Attempt {
@@ -69,9 +70,11 @@ impl Attempt {
         self.check_each(&copies).await
     }
 
-    /// Installs the new files and runs the hook's check. Does nothing if the check has already passed or no command is due.
+    /// Installs the new files and runs the hook's `check`. Does nothing if the check has already
+    /// passed, or if the hook's command does not need to run.
     ///
-    /// A failure restores the old files. So does dropping `change` before [`Attempt::replace`].
+    /// The old files are restored if the check fails, or if `change` is dropped before
+    /// [`Attempt::replace`].
     pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
         let Some(check) = self.plan.hook_check() else {
             return Ok(());
@@ -79,7 +82,8 @@ impl Attempt {
 
         match &change.installed {
             Some(installed) if installed.is_intact() => return Ok(()),
-            // Postpone if a checked file has changed, because the running service may have saved its old settings over it.
+            // Postpone the change, because a new file was modified after its check. For example,
+            // the running service may have saved its old settings over the file.
             Some(_) => {
                 let reason = "another program has changed a new file after its check";
                 return Err(ApplyError::Postponed(reason.to_owned()));
@@ -114,8 +118,9 @@ impl Attempt {
         Err(ApplyError::HookCheck(outcome))
     }
 
-    /// Takes an exclusive lock that is common to all hooks whose check runs the same program.
-    /// The lock keeps those hooks from checking or loading this hook's unchecked files.
+    /// Takes an exclusive lock on behalf of the program that `check` runs. New files are installed
+    /// before they are checked, so other hooks that check with the same program must not check or
+    /// load files in the meantime.
     async fn lock_service(&self, check: &[OsString]) -> Result<Option<Lock>, ApplyError> {
         let program = digest([find_program(check).as_bytes()]);
         let path = self

@@ -22,7 +22,8 @@ use crate::fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, Stop
 /// The pause between two linearizable reads that probe the cluster.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time after which an unanswered probe counts as an outage.
+/// The timeout for the read that checks whether the cluster is reachable. A timeout counts as an
+/// outage.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The polling interval for a systemd unit while its announcer's state is unchanged.
@@ -33,7 +34,8 @@ const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Observer {
     client: Arc<Client>,
     services: Vec<LocalService>,
-    /// The history of each service's systemd unit, by service name. Recording starts just before the command.
+    /// The earlier states of each service's systemd unit, by service name, used to detect a restart
+    /// or crash. Recording starts just before the hook's command runs.
     units: BTreeMap<String, UnitHistory>,
     cluster: watch::Sender<ClusterState>,
     _probing: JoinSet<()>,
@@ -52,7 +54,8 @@ struct UnitHistory {
     before: Option<(String, UnitState)>,
     /// The unit's state when it was first seen to have started after the hook's command.
     started: Option<UnitState>,
-    /// The time of the last query, and the announcer's state then.
+    /// The time at which systemd was last asked about the unit, and the announcer's state at that
+    /// time.
     queried: Option<(Instant, Announcement)>,
     progress: UnitProgress,
 }
@@ -99,7 +102,8 @@ impl Observer {
         }
     }
 
-    /// Probes the cluster immediately, without waiting for the periodic probe.
+    /// Checks immediately whether the cluster is available, instead of waiting for the periodic
+    /// check.
     pub(crate) async fn probe_cluster(&self) {
         if !self.services.is_empty() {
             probe(&self.client, &self.cluster).await;
@@ -177,7 +181,8 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // Count a failed unit that has not stopped as starting, because a command may kill it and rely on `Restart=`.
+            // Count a unit that has failed but is not stopped as starting. The hook's command may
+            // kill the service on purpose, and rely on systemd's `Restart=` to start it again.
             UnitProgress::Starting
         } else {
             UnitProgress::Running
@@ -185,7 +190,7 @@ impl UnitHistory {
     }
 }
 
-/// Returns the name and the state of a service's unit.
+/// Queries systemd for the unit that runs `service`, and returns the unit's name and state.
 async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(String, UnitState)> {
     if let Some(unit) = service.find_unit(announcers) {
         return Some((unit.to_owned(), UnitState::query(unit).await?));
@@ -222,8 +227,8 @@ fn to_status(item: &Item) -> ServiceStatus {
         _ => Announcement::Absent(item.describe()),
     };
 
-    // Mark a service as still settling if it is announced but has failed a health check. Later
-    // checks will either pass or withdraw the service.
+    // Treat a service as not ready yet if it is announced but its last health check failed. Either
+    // a later check passes, or the announcer withdraws the service.
     let is_suspect = announcement == Announcement::Announced && facts.has_failed_check;
     let mut status = ServiceStatus {
         announcement,

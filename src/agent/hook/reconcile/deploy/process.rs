@@ -15,7 +15,8 @@ use crate::agent::hook::shutdown::Stage;
 /// The interval at which a turn's state machine is polled.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The running command or `verify` of a turn. At most one process runs at a time.
+/// The child process that runs the hook's command or `verify` during a rollout turn. At most one
+/// runs at a time.
 pub(crate) struct TurnProcess {
     task: JoinSet<Outcome>,
     /// A private shutdown signal, which terminates this process without stopping the hook.
@@ -60,8 +61,8 @@ impl TurnProcess {
         self.raise(Stage::Terminating);
     }
 
-    /// Waits up to one `TICK` for the process to end, and returns its outcome if it does. Forwards
-    /// the hook's `shutdown` stage to the process.
+    /// Waits up to one `TICK` for the process to end, and returns its outcome if it does. If the
+    /// hook is shutting down, passes the `shutdown` stage on to the process.
     pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
         if !self.is_running() {
             sleep(TICK).await;
@@ -79,7 +80,7 @@ impl TurnProcess {
         }
     }
 
-    /// Terminates the process if it runs, and waits for its end.
+    /// Terminates the process if it is running, and waits for it to exit.
     pub(crate) async fn terminate(&mut self) {
         self.raise(Stage::Terminating);
         self.task.join_next().await;

@@ -1,4 +1,4 @@
-//! Applies a rendering on this host, and rolls back to the last good files.
+//! Applies newly rendered files on this host. Also implements the rollback to the last good files.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ pub(crate) struct Comparison {
     pub(crate) is_new: bool,
     /// Whether there is a rollback target: a previous hook version, or last good files that differ from the rendering.
     pub(crate) can_roll_back: bool,
-    /// Whether a rollback would remove all files.
+    /// Whether a rollback would remove all output files, because none existed in the last good
+    /// state.
     pub(crate) can_remove: bool,
 }
 
@@ -79,7 +80,8 @@ impl Attempt {
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
-            // Give up, because another program has just changed a file. The next comparison detects that.
+            // Record nothing, because another program has just changed a file. The hook detects
+            // that change when it next compares its files with the rendering.
             return Ok(());
         }
 
@@ -145,7 +147,8 @@ impl Attempt {
         activation.service_lock = change.service_lock.take();
         self.print_lines();
 
-        // Capture the files before the command, during which other programs may change them.
+        // Copy the files for a later rollback now, because other programs may change them while the
+        // command runs.
         let files = self.capture(&change, &state).await?;
         let is_due = self.record.is_command_pending;
         if is_due {
@@ -153,14 +156,15 @@ impl Attempt {
             let can_resume = activation.is_after_command() && activation.turn.has_return();
             if matches!(result, Err(ApplyError::Interrupted)) && can_resume {
                 self.record.holding = Some(tried);
-                // Ignore an error, because the command then only runs again.
+                // Ignore a failed save. At worst, the command runs again when the hook restarts.
                 let _ = self.save().await;
             }
             result?;
         }
 
         match self.pass(change, files).await {
-            // Only warn, because the service is healthy and the guard retries the save.
+            // Only warn about the failed save, because the service is healthy and the save is
+            // retried later.
             Err(error) if self.plan.is_guarded() => {
                 (self.print)(Some(&self.plan.name), &format!("warning: {error}"))
             }
@@ -182,7 +186,8 @@ impl Attempt {
         Ok(change)
     }
 
-    /// Runs the hook's check and `verify` with the files that are in place. Withdraws nothing, and runs no command.
+    /// Runs the hook's `check` and `verify` against the files already on disk. Does not withdraw
+    /// any service or run the hook's `command`.
     async fn try_checks(
         &mut self,
         mut change: Change,
@@ -197,7 +202,8 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // The service is not restarted, so skip the default observation period unless `healthy-for` is set.
+            // Require `verify` to keep passing only if `healthy-for` is set explicitly. The default
+            // period is not needed, because the service is not restarted.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
@@ -221,7 +227,8 @@ impl Attempt {
         self.finish(change).await.and(saved)
     }
 
-    /// Saves the last good files, if they are only in memory so far.
+    /// Saves the last successfully applied files to disk for a future rollback, unless they are
+    /// already saved.
     pub(crate) async fn save_good_files(&mut self) -> Result<(), ApplyError> {
         if let Some(files) = self.recovery.unsaved.clone() {
             let plan = Arc::clone(&self.plan);
@@ -231,7 +238,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Rewrites the files if the rendering equals the last applied one, and returns whether it did. Runs no command.
+    /// Writes the output files again, but only if `prepared` has the content that the hook last
+    /// applied. Returns whether the files were written. Does not run the hook's command.
     pub(crate) async fn rewrite(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
         let change = self.write_and_check(prepared).await?;
         if change.digests != self.record.files {
@@ -243,7 +251,9 @@ impl Attempt {
         Ok(true)
     }
 
-    /// Captures the current files for a later rollback, without external edits. Returns `None` if the hook never rolls back.
+    /// Captures the current files for a later rollback. For a file in `change.edited`, which
+    /// another program has edited, captures the rendered content instead. Returns `None` if the
+    /// hook never rolls back.
     async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
         if !self.plan.rolls_back {
             return Ok(None);
@@ -256,7 +266,8 @@ impl Attempt {
         }
 
         if self.plan.at_once.is_some() {
-            // Discard the rollback files of an earlier hook version, because the commands that go with them are not kept.
+            // If the hook's definition has changed, discard the older rollback files. They need the
+            // old definition's commands, which are not kept.
             let previous = if self.plan.is_untried(&self.record) {
                 FileSet::default()
             } else {
@@ -278,7 +289,8 @@ impl Attempt {
         in_thread(move || FileSet::load(&plan, &record)).await
     }
 
-    /// Returns the in-memory rollback files, which take precedence over the saved ones.
+    /// Returns the rollback files that are held in memory, if any. They take precedence over the
+    /// rollback files on disk.
     fn find_unsaved_files(&self) -> Option<FileSet> {
         let TrialRecovery {
             proven, unsaved, ..
@@ -286,9 +298,10 @@ impl Attempt {
         proven.as_ref().or(unsaved.as_ref()).cloned()
     }
 
-    /// Chooses the files for a rollback, preferring those that last succeeded on all hosts. If a
-    /// rollback to those files has just failed, their values may be obsolete, so uses this host's
-    /// last good files instead.
+    /// Chooses the files for a rollback, preferring those that last succeeded on all hosts.
+    ///
+    /// If a rollback to those files has just failed, they may contain obsolete values. The next
+    /// attempt then uses the files that last succeeded on this host.
     async fn choose_rollback_files(&mut self) {
         if self.recovery.proven.take().is_some() {
             return;
@@ -324,8 +337,8 @@ impl Attempt {
         let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // First undo any files that a failed check left in place. Undoing them later would
-            // overwrite the restored good files.
+            // First revert any new files that a failed `check` left in place. Reverting them later
+            // would overwrite the good files that are restored below.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))
@@ -349,7 +362,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Restores the last good files, and runs the command and `verify`. Needs no keys. The caller saves the state file.
+    /// Restores the last good files, and runs the command and `verify`. Works without reading the
+    /// hook's keys from the cluster. The caller must save the state file afterwards.
     pub(crate) async fn roll_back(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
         let present = self.use_rollback_plan();
         let result = self.return_to_good_files(terms).await;
@@ -390,7 +404,7 @@ impl Attempt {
 
         if let Some(proven) = self.recovery.proven.take() {
             self.recovery.unsaved = Some(proven);
-            // Ignore an error, because the guard retries the save.
+            // Ignore an error, because `Guard::run` retries the save.
             let _ = self.save_good_files().await;
         }
         self.record.end_command();

@@ -1,4 +1,5 @@
-//! Keeps a hook's services from being announced, across attempts, until `verify` passes.
+//! Keeps a hook's services from being announced until `verify` passes, even if the hook needs
+//! several attempts.
 
 use std::io;
 
@@ -29,16 +30,18 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets the services be announced again between attempts. Those named in the hook's `services`
-    /// stay withheld while the command is pending, so that clients do not reach a service with
-    /// unverified files.
+    /// Lets the services be announced again between attempts. Does nothing if services named in the
+    /// hook's `services` setting are withheld and the command has yet to succeed, so that clients
+    /// do not reach a service with unverified files.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Takes over or releases the services that the hook's previous process may have left withheld.
+    /// Handles the lease with which the hook's previous process may have kept services from being
+    /// announced. Keeps them unannounced if the hook's command is still pending, and otherwise
+    /// releases the lease.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {
@@ -53,7 +56,8 @@ impl Attempt {
         }
     }
 
-    /// Drops the lease without releasing it, so that the services stay withheld until the hook's next process takes over.
+    /// Leaves behind the lease file that keeps the services from being announced. They then stay
+    /// unannounced until the hook's next process takes over.
     pub(crate) fn abandon_lease(&mut self) {
         if let Some(lease) = self.recovery.withheld.lease.take() {
             lease.abandon();

@@ -1,4 +1,5 @@
-//! A feed shares one listing and one watch among all state hooks with the same keys. Events update the listing in place.
+//! Implements *feeds*. A feed is an in-memory copy of a set of keys, which is read once and then
+//! updated by a watch. All state hooks with the same keys share one feed.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,10 +16,11 @@ use crate::client::Client;
 
 pub(crate) use super::follower::FeedState;
 
-/// The capacity of a feed's queue of snapshot requests. Hooks wait while the queue is full.
+/// The maximum number of queued requests from hooks for a snapshot of their keys. Hooks wait while
+/// the queue is full.
 const REQUESTS_MAX: usize = 1024;
 
-/// The feeds of a process, by subject.
+/// The key watches that the hooks of this process share, indexed by the set of watched keys.
 #[derive(Default)]
 pub(crate) struct Feeds(RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>);
 
@@ -31,7 +33,8 @@ pub(crate) struct Feed {
 }
 
 impl Feeds {
-    /// Returns the feed of these subjects, and starts it if no hook uses it yet.
+    /// Returns the shared subscription to the keys in `subjects`. Starts the subscription if no
+    /// hook uses it yet.
     pub(crate) fn subscribe(&self, client: &Arc<Client>, subjects: &[Subject]) -> Rc<Feed> {
         let mut feeds = self.0.borrow_mut();
         let known = feeds.entry(subjects.to_vec()).or_default();
@@ -55,7 +58,8 @@ impl Feed {
         }
     }
 
-    /// Returns the keys with all changes published so far. Waits during an outage; `None` if the feed has ended.
+    /// Returns a snapshot of the keys that includes every change announced to the hooks so far.
+    /// Waits while the cluster is unreachable. Returns `None` if the feed's task has ended.
     pub(crate) fn snapshot(&self) -> impl Future<Output = Option<Arc<Tree>>> + use<> {
         self.request(false)
     }

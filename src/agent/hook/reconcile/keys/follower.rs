@@ -1,6 +1,8 @@
-//! The task behind a feed. It lists the keys once, follows their events, and serves consistent snapshots to hooks.
+//! The background task that keeps a local copy of the watched keys. It lists the keys once, applies
+//! their watch events, and serves consistent snapshots to hooks.
 //!
-//! After an interruption the watches resume. The keys are listed again only if permissions or the store may have changed.
+//! After an interruption the watches resume. The keys are listed again only if permissions or the
+//! store may have changed.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,34 +24,35 @@ use crate::client::watch::{fetch_progress, fetch_status};
 use crate::cluster::Address;
 use crate::util::backoff::{Backoff, jitter};
 
-/// The delays before the watches are started again.
+/// The backoff for restarting the watches after an error.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
 
-/// The interval between full v2 listings. They catch two changes for which the hook gets no event:
+/// The interval at which all watched v2 keys are reread. This catches two changes for which the
+/// hook gets no event:
 ///
-/// - Writing a hidden key creates its parent directory.
-/// - A directory is removed that the hook may only partly read.
+/// - The implicit creation of a directory when a hidden key is written in it.
+/// - The removal of a directory that the hook may only partly read.
 const LIST_EVERY: Duration = Duration::from_secs(600);
 
-/// A hook's request for the keys.
+/// A hook's request for a snapshot of its watched keys.
 pub(crate) struct TreeRequest {
     pub(crate) response: oneshot::Sender<Arc<Tree>>,
     pub(crate) is_linearizable: bool,
 }
 
-/// The state that a feed publishes.
+/// The state of a shared watch, as published to the hooks that use it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
-    /// The number of listings and changes so far.
+    /// A counter that increases when a listing or a watch event has updated the keys.
     pub(crate) version: u64,
-    /// The index up to which changes are known.
+    /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
     /// The index of the last event that was skipped because a listing already included its change.
     /// Such an event does not advance `version`.
     pub(crate) overtaken: u64,
-    /// The index at which the present watch began.
+    /// The index from which the keys have been followed without interruption.
     pub(crate) start: u64,
-    /// The reason why the keys cannot be followed at present.
+    /// The error that currently prevents the hook from reading or watching its keys.
     pub(crate) outage: Option<String>,
     /// Whether a member has responded at any time.
     pub(crate) was_reached: bool,
@@ -58,14 +61,17 @@ pub(crate) struct FeedState {
     pub(crate) unreadable: Option<String>,
     /// Whether any of the watched keys is missing or is an empty directory.
     pub(crate) is_empty: bool,
-    /// The number of v3 keys that are hidden from templates because they are not clean paths.
+    /// The number of v3 keys that are hidden from templates because they are not valid paths, such
+    /// as `a//b`.
     pub(crate) omitted: usize,
 }
 
-/// The background task that keeps a feed's keys up to date and serves snapshots of them.
+/// The background task that keeps a local copy of the watched keys up to date, and serves snapshots
+/// of that copy to hooks.
 pub(crate) struct Follower {
     client: Arc<Client>,
-    /// The watched subjects. There is at least one, and they differ only in their keys.
+    /// The keys to watch. There is at least one, and all have the same `api` and `recursive`
+    /// settings.
     subjects: Vec<Subject>,
     state: watch::Sender<FeedState>,
     queue: mpsc::Receiver<TreeRequest>,
@@ -73,23 +79,26 @@ pub(crate) struct Follower {
     /// The cluster member that serves each watch; `None` while the watch is not established.
     members: Vec<Option<Address>>,
     phase: Phase,
-    /// The index at which the feed last became live.
+    /// The index at which the local copy of the keys last caught up, after startup or an
+    /// interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The next time to ask the member whether the watches have reached the barrier (the index of
-    /// the pending snapshot).
+    /// The next time to ask the member whether all watches have reached the barrier, which is the
+    /// index at which the next snapshot of the keys will be taken.
     probe_at: Instant,
-    /// The deadline for reaching the barrier, after which the keys are listed instead.
+    /// The deadline for the watches to reach the index of the pending snapshot. If they miss it,
+    /// the keys are listed again instead.
     settle_by: Instant,
     list_at: Instant,
 }
 
-/// The synchronization state of a feed.
+/// The state of synchronization between the local copy of the keys and the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     /// The keys must be listed, because watch events alone cannot bring them up to date.
     NeedsListing,
-    /// The events that were missed during an interruption are still arriving. No hook is served, because the keys are stale.
+    /// The events that were missed during an interruption are still arriving. Hooks get no
+    /// snapshots meanwhile, because the keys are stale.
     CatchingUp,
     Live,
 }
@@ -152,7 +161,9 @@ impl Follower {
         }
     }
 
-    /// Follows the watches from the current index. Returns `Ok` to restart them if the store was replaced or their range changed.
+    /// Starts the watches at the current index, and applies their updates. Returns `Ok` if the
+    /// caller must restart the watches, because the store was replaced or the readable range of
+    /// keys has changed.
     async fn follow(&mut self) -> Result<(), Box<KeyReadError>> {
         let start = |subject| Watch::from_now(&self.client, subject);
         let mut watches: Vec<Watch> = self.subjects.iter().map(start).collect();
@@ -170,8 +181,8 @@ impl Follower {
                         return Ok(());
                     }
                 }
-                // Accept no request while a snapshot is pending, because the request may need a
-                // later index than that snapshot's barrier.
+                // Accept no new request while the watches are catching up for a snapshot. The new
+                // request may need a later index than that snapshot will have.
                 Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
                 () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
                 () = sleep_until(self.list_at), if is_live && is_v2 => self.relist(0).await?,
@@ -229,7 +240,8 @@ impl Follower {
         self.subjects[0].recursive || self.subjects[0].api == Api::V3
     }
 
-    /// Stops serving hooks, and enters `phase` unless a listing is already needed.
+    /// Stops serving snapshots to hooks, and enters `phase`. If the phase is already
+    /// `NeedsListing`, keeps that phase.
     fn interrupt(&mut self, phase: Phase) {
         if self.phase != Phase::NeedsListing {
             self.phase = phase;
@@ -239,8 +251,8 @@ impl Follower {
         }
     }
 
-    /// Advances the keys to `index`, at which the last watch was established.
-    /// Returns `Break` if a watch's range must change.
+    /// Brings the local copy of the keys up to `index`, at which the last watch was established.
+    /// Returns `Break` if a watch must be restarted with a different key range.
     async fn catch_up(
         &mut self,
         index: u64,
@@ -270,7 +282,8 @@ impl Follower {
         self.publish(true);
     }
 
-    /// Lists the keys, and serves the waiting requests.
+    /// Reads all watched keys from the cluster, and sends the snapshot to the hooks that are
+    /// waiting for one.
     async fn list(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let earlier: Vec<Tree> = self.replica.trees().cloned().collect();
         let warnings = &mut self.replica.warnings;
@@ -303,7 +316,8 @@ impl Follower {
         }
 
         if self.replica.apply(at, changes) {
-            // Postpone the barrier probe while events are still arriving.
+            // While events are still arriving, postpone asking the member whether any are
+            // outstanding.
             self.probe_at = self.settle_by.min(Instant::now() + PROBE_AFTER);
             if self.phase == Phase::Live {
                 self.publish(true);
@@ -315,7 +329,8 @@ impl Follower {
         self.state.send_modify(|state| state.overtaken = index);
     }
 
-    /// Publishes the state. With `has_changed`, all hooks render again.
+    /// Publishes the current index and warnings to the hooks that share these keys. If
+    /// `has_changed` is set, those hooks render again.
     fn publish(&self, has_changed: bool) {
         let replica = &self.replica;
         let unreadable = replica
@@ -363,8 +378,9 @@ impl Follower {
         Ok(())
     }
 
-    /// Sets the barrier (the index of the next snapshot) to `at_least` or later, and checks whether
-    /// the watches have reached it. Lists the keys instead if no suitable index is available.
+    /// Chooses the store index for the next snapshot of the keys, which is `at_least` or later.
+    /// Then checks whether the watches have reached that index. Lists the keys instead if no
+    /// suitable index is available.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -379,29 +395,33 @@ impl Follower {
         }
     }
 
-    /// Returns an index of `at_least` or more that does not split a transaction. In v3, every revision qualifies.
+    /// Returns an index that is on a transaction boundary, and is not below `at_least`. In v3,
+    /// every revision is such a boundary.
     async fn find_barrier(&self, at_least: u64) -> Option<u64> {
         if self.subjects[0].api == Api::V3 {
             return Some(at_least);
         }
 
-        // Ask the member that has sent the latest event, because another one may be behind.
+        // Fetch the current index from the member that sent the latest event, because other members
+        // may lag behind that event.
         let watched = self.members.iter().zip(&self.replica.parts);
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Trust only oxetcd, because other servers may lose events and cannot be probed.
+        // Use the index only if the server is oxetcd. Other servers may lose events, and cannot be
+        // asked whether a watch has delivered all events up to an index.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
-    /// Asks the members whether any events up to the barrier index are still outstanding. Only
-    /// watches that are behind the barrier need a request.
+    /// Asks the members whether any events are still outstanding up to the barrier, which is the
+    /// index of the next snapshot of the keys. Skips the watches that have already reached that
+    /// index.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());
         };
 
-        // Probe sequentially, so that one connection is enough.
+        // Check the watches one at a time, so that one connection is enough.
         for at in 0..self.subjects.len() {
             match timeout_at(self.settle_by, self.has_reached(at, barrier)).await {
                 Ok(Ok(true)) => self.replica.advance(at, barrier),
@@ -427,7 +447,8 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // The tree is current if no key was written and the key count is unchanged, which rules out deletions.
+            // The tree is up to date if no key was written or deleted since `reached`. Without
+            // writes, an unchanged key count shows that nothing was deleted.
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));
@@ -440,14 +461,16 @@ impl Follower {
         Ok(fetch_progress(&self.client, member, &rest).await >= Some(barrier))
     }
 
-    /// Once every watch has reached the barrier, serves the waiting requests and then applies the buffered events.
+    /// Serves the requests that wait for a consistent snapshot, once every watch has reached the
+    /// index `replica.barrier`. Then applies the later events, which were buffered meanwhile.
     fn pass_barrier(&mut self) {
         let reached = self.replica.reached();
         let Some(barrier) = self.replica.barrier.filter(|barrier| reached >= *barrier) else {
             return;
         };
 
-        // Label the snapshot with the index of its last change. After an interruption, use the store's index, as a listing does.
+        // Give the snapshot the index of the last change to its keys. After an interrupted watch,
+        // use the store's index (`barrier`) instead, as a full reread would.
         let is_live = self.phase == Phase::Live;
         let index = if is_live {
             self.replica.index()

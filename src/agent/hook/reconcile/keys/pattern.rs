@@ -46,7 +46,8 @@ impl Pattern {
         Self(text.chars().map(Term::from).collect())
     }
 
-    /// Parses a pattern of Go's `path.Match`, which also has `[a-z]`, `[^a-z]` and `\`. `None` if it is malformed.
+    /// Parses a pattern in the syntax of Go's `path.Match`: `*`, `?`, `[a-z]`, `[^a-z]` and `\`
+    /// escapes. Returns `None` if the pattern is malformed.
     pub(crate) fn with_classes(text: &str) -> Option<Self> {
         let mut letters = text.chars().peekable();
         let mut terms = Vec::new();

@@ -10,7 +10,8 @@ use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::hook_keys::HookPrefixes;
 
-/// A feed for each prefix, with its state when it was last handled.
+/// The watches on the prefixes that hold hook definitions. Each watch is paired with its last
+/// handled state.
 pub(crate) struct PrefixWatch(Vec<(Rc<Feed>, FeedState)>);
 
 impl PrefixWatch {

@@ -17,13 +17,16 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
-    /// The buffered changes beyond the barrier, each with its position in `parts`. The feed limits how long they accumulate.
+    /// The changes after index `barrier`, which are buffered until a snapshot at that index is
+    /// taken. Each is paired with the position of its watch in `parts`. `Follower` limits how long
+    /// they accumulate.
     held: Vec<(usize, Changes)>,
-    /// The merged tree of all parts, while they are known to be consistent.
+    /// The keys of all `parts`, merged into one tree. It is set only while the parts are known to
+    /// be consistent with each other.
     snapshot: Option<Arc<Tree>>,
 }
 
-/// The keys of one watch.
+/// The local copy of the keys that one watch covers.
 pub(crate) struct Part {
     pub(crate) subject: Subject,
     pub(crate) tree: Tree,
@@ -53,7 +56,8 @@ impl Replica {
         }
     }
 
-    /// Returns the index of the latest change or listing.
+    /// Returns the highest store index that the local copy of the keys has seen, from a watch event
+    /// or a full read.
     pub(crate) fn index(&self) -> u64 {
         self.trees().map(|tree| tree.index).max().unwrap_or(0)
     }
@@ -85,7 +89,8 @@ impl Replica {
         held.iter().map(|(_, changes)| changes.last_index()).max()
     }
 
-    /// Applies a watch's changes up to the barrier, and buffers the rest. Returns whether any change was applied.
+    /// Applies the changes from watch number `at`, and returns whether any were applied. While a
+    /// snapshot is pending, buffers the changes that come after its index (`barrier`).
     pub(crate) fn apply(&mut self, at: usize, mut changes: Changes) -> bool {
         let last = changes.last_index();
         let limit = self.barrier.unwrap_or(u64::MAX);
@@ -98,9 +103,10 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop late events at or below `reached`. The check that advances `reached` cannot
-                // see a key that was created and then deleted, so that key's events may still
-                // arrive.
+                // Drop events at or below `reached`, because the tree is already current up to
+                // there. They can still arrive for a key that was created and then deleted:
+                // `reached` may have been advanced by querying the existing keys, which show no
+                // trace of that key.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -121,15 +127,15 @@ impl Replica {
         has_changed
     }
 
-    /// Records that a watch has no further changes up to an index.
+    /// Records that the watch of `self.parts[at]` has delivered all changes up to `index`.
     pub(crate) fn advance(&mut self, at: usize, index: u64) {
         let limit = self.barrier.unwrap_or(u64::MAX);
         let part = &mut self.parts[at];
         part.reached = part.reached.max(index.min(limit));
     }
 
-    /// Takes a snapshot at `index`, which every watch must have reached.
-    /// Lifts the barrier, and returns the buffered changes.
+    /// Takes a snapshot at `index`, which every watch must have reached. Returns the later changes
+    /// that were buffered for the snapshot, and stops buffering.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;
@@ -139,7 +145,8 @@ impl Replica {
         self.lift_barrier()
     }
 
-    /// Removes the barrier, and returns the buffered changes, which the caller must apply.
+    /// Stops buffering the changes that are newer than the index in `barrier`. Returns the buffered
+    /// changes, which the caller must apply.
     pub(crate) fn lift_barrier(&mut self) -> Vec<(usize, Changes)> {
         self.barrier = None;
         std::mem::take(&mut self.held)

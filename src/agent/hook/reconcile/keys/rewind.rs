@@ -1,4 +1,5 @@
-//! Reconstructs an earlier state of a hook's keys, for a host that joins a halted rollout. The result is verified by digest.
+//! Reconstructs an earlier version of a hook's keys, for a host that joins a halted rollout. The
+//! result is accepted only if it has the expected digest.
 
 use std::sync::Arc;
 
@@ -13,20 +14,21 @@ use crate::client::Client;
 use crate::fleet::history::HistoryQuery;
 use crate::fleet::rollout::View;
 
-/// A source of earlier values.
+/// A way to find the values that the keys had at an earlier index.
 #[derive(Clone, Copy)]
 enum PastSource {
-    /// The v2 events or the v3 revisions, from the wanted index on.
+    /// The store's own v2 events or v3 revisions since the index that is being reconstructed.
     Store,
-    /// A fallback for when the store's history no longer reaches the wanted index. Finds the
-    /// existing keys that were written after that index, and rewinds to just before the earliest of
-    /// those writes.
+    /// A fallback that is used if the store's history no longer reaches back to the wanted index.
+    /// The keys are rewound only as far as needed: to just before the oldest current value that was
+    /// written after that index.
     RecentStore,
     /// The change history that the cluster keeps for tracked prefixes.
     History,
 }
 
-/// Returns the keys as they were in the `wanted` view, if the cluster can still reconstruct them.
+/// Returns the earlier version of the keys that `wanted` identifies, if the cluster can still
+/// reconstruct it.
 pub(crate) async fn read_past(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -127,7 +129,8 @@ async fn undo_history(
     };
     let mut changes = client.fetch_history(&query).await.ok()?.changes;
 
-    // Ask for secret values only if there are any, because members before 0.4.0 refuse that request.
+    // Ask for secret values only if there are any, because members older than 0.4.0 refuse the
+    // `secrets` option.
     if changes.iter().any(|change| change.is_secret) {
         query.secrets = true;
         changes = client.fetch_history(&query).await.ok()?.changes;

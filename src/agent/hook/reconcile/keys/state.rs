@@ -1,7 +1,7 @@
 //! Reads all keys of a hook as one consistent snapshot.
 //!
-//! v3 ranges are read at one revision. v2 has no historical reads, so earlier listings are advanced
-//! to the index of the last listing.
+//! In v3, all ranges are read at one revision. v2 cannot read at a past index, so each watched key
+//! is listed separately. The earlier listings are then brought up to the index of the last listing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,19 +18,21 @@ use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
 use crate::client::watch::{Change, fetch_progress, fetch_status};
 
-/// The idle time on a watch after which the member is probed for outstanding events.
+/// The time without watch events after which the hook asks the member whether any events are still
+/// on their way.
 pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(10);
 
-/// The timeout for outstanding watch events to arrive. After it, the keys are listed again instead.
+/// The maximum wait for a watch to deliver outstanding events. If they do not arrive in time, the
+/// hook rereads all keys instead.
 pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 
-/// The maximum number of attempts to read several keys from one store state.
+/// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The number of initial attempts that align listings by replaying events. Later attempts list again and compare.
+/// The number of attempts that bring the listings of several keys to the same index by replaying
+/// events. Later attempts list the keys again, and compare the results.
 const REPLAYS_MAX: usize = 2;
 
-/// The failure to read one of a hook's keys.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .error.explain(.subject))]
 pub(crate) struct KeyReadError {
@@ -54,8 +56,9 @@ pub(crate) async fn read_state(
     Ok((tree.index, tree.to_state()))
 }
 
-/// Reads a consistent, linearizable snapshot with one tree per subject. In v2, waits for the member to reach index
-/// `at_least`. Keys that have become unreadable keep their values from the `earlier` trees.
+/// Reads a consistent, linearizable snapshot with one tree per watched key in `subjects`. In v2,
+/// waits for the member to reach index `at_least`. Keys that have become unreadable keep their
+/// values from the `earlier` trees.
 pub(crate) async fn read_parts(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -84,8 +87,8 @@ pub(crate) async fn read_parts(
     }
 }
 
-/// Lists one subject. v3 reads at revision `index`, and v2 reads at `index` or later.
-/// An `index` of 0 reads the current keys.
+/// Reads one watched key or subtree. A v3 read is at revision `index`, and a v2 read is at `index`
+/// or later. An `index` of 0 reads the current keys.
 pub(crate) async fn read_part(
     client: &Client,
     subject: &Subject,
@@ -93,7 +96,7 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // Track separately which keys the user may list and which it may watch, because a v3 watch may
+    // Track the readable keys separately for the listing and for the watch, because a v3 watch may
     // cover fewer keys than the listing.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
@@ -124,10 +127,12 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Advances all trees in `parts` to the index of the last tree. On failure, returns the subject that could not be advanced.
+/// Advances all trees in `parts` to the index of the last tree, by replaying events. On failure,
+/// returns the watched key whose tree could not be advanced.
 ///
-/// With `may_compare`, a tree is also accepted if a second listing finds it unchanged. This needs no events, but misses
-/// a key that is created and deleted between the two listings.
+/// With `may_compare`, a tree also counts as advanced if a second listing finds it unchanged. That
+/// comparison needs no events, but misses a key that is created and deleted between the two
+/// listings.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

@@ -1,8 +1,8 @@
 //! Writes a hook's output files. All new files are first written beside the old files, and then
 //! renamed over them.
 //!
-//! A service may load a whole directory, so temporary names avoid the usual include patterns: see
-//! [`to_temporary`].
+//! A service may load every matching file in a directory, so the temporary files get names that
+//! common patterns such as `*.conf` do not match. See [`to_temporary`].
 
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
@@ -44,7 +44,7 @@ pub(crate) struct Rendered {
 pub(super) enum Difference {
     /// The file is missing, or its content differs.
     Content,
-    /// Only its permissions or its owner differ.
+    /// The content matches, but the file's permissions or owner differ.
     Attributes,
 }
 
@@ -90,14 +90,16 @@ impl WriteError {
 #[derive(Debug)]
 pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
-    /// The temporary path. It uses the directory descriptor of `old`, so it must be dropped first.
+    /// The new file's temporary path. The path goes through the directory descriptor in `old`, so
+    /// this field must be dropped before `old`.
     temporary: TempPath,
-    /// The old file's path through an open directory descriptor, so that another user cannot swap the directory meanwhile.
+    /// The path of the old file. It goes through an open directory descriptor, so that another user
+    /// cannot redirect it by replacing the directory.
     pub(super) old: Target,
     /// The digest of the old file, or `None` if there is no old file. The digest is empty for a
     /// link, and for an unreadable or oversized file.
     pub(super) old_digest: Option<String>,
-    /// Whether the old file is saved as the new backup.
+    /// Whether to back up the old file, replacing any earlier backup.
     pub(super) is_backed_up: bool,
     /// The warning to log if the old file is a symbolic link or has other hard links.
     pub(super) link_warning: Option<String>,
@@ -105,10 +107,12 @@ pub(crate) struct NewFile {
     pub(super) unsynced: Option<fs::File>,
 }
 
-/// A new file under a temporary name that keeps its extension, for the check command. The file is removed on drop.
+/// A newly rendered file for the check command to validate. Its temporary name has the same
+/// extension as the destination. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
-    /// The file's path through the descriptor in `_directory`, so it must be dropped first.
+    /// The file's path through the descriptor in `_directory`. This field must therefore be dropped
+    /// before `_directory`.
     temporary: TempPath,
     _directory: Target,
     is_copy: bool,
@@ -166,7 +170,7 @@ impl Rendered {
     ///
     /// # Errors
     ///
-    /// [`WriteError`] if it cannot be created, written or given to its owner.
+    /// [`WriteError`] if the file cannot be created or written, or if its owner cannot be set.
     pub(super) fn write_new(&self) -> Result<NewFile, WriteError> {
         let mut new = self.write_unsynced()?;
         new.sync().map_err(|error| self.error(error))?;
@@ -174,7 +178,8 @@ impl Rendered {
         Ok(new)
     }
 
-    /// Like [`Rendered::write_new`], but defers the sync. Until then, the file is open for writing and cannot be executed.
+    /// Writes the new file like [`Rendered::write_new`], but leaves the sync to the caller. Until
+    /// it is synced, the file stays open for writing, and so cannot be executed.
     pub(super) fn write_unsynced(&self) -> Result<NewFile, WriteError> {
         self.try_write_new().map_err(|error| self.error(error))
     }
@@ -275,7 +280,7 @@ pub(super) fn open(dest: &Path) -> io::Result<Option<Target>> {
     open_target(Path::new("/"), path, Missing::Tolerated)
 }
 
-/// Creates the directory of a file, and those above it, with mode 0755.
+/// Creates the missing parent directories of `file`, with mode 0755.
 pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
     let created = open_target(Path::new("/"), file, Missing::Created);
     created.map(drop).map_err(|error| WriteError {
@@ -286,7 +291,9 @@ pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
 }
 
 impl NewFile {
-    /// Renames the new file so that its check sees the real extension. With a `directory`, copies the file there instead.
+    /// Gives the new file a temporary name with the destination's extension, which the check
+    /// command may depend on. If `directory` is given, copies the file there instead of renaming
+    /// it.
     pub(super) fn begin_check(&self, directory: Option<&Path>) -> io::Result<CheckedFile> {
         let path = match directory {
             // Include a digest of the path, because files in different directories may have the same name.
@@ -318,7 +325,7 @@ impl NewFile {
         })
     }
 
-    /// Undoes [`NewFile::begin_check`].
+    /// Renames the checked file back to its temporary name, or deletes it if it was only a copy.
     pub(super) fn end_check(&self, checked: CheckedFile) -> io::Result<()> {
         if !checked.is_copy {
             fs::rename(&checked.temporary, &self.temporary)?;
@@ -395,7 +402,7 @@ pub(super) fn rename_all(files: &[NewFile]) -> Result<(), WriteError> {
     Ok(())
 }
 
-/// Syncs open files or directories. Each is paired with the destination path that its error names.
+/// Syncs open files or directories to disk. Each comes with the path to report if its sync fails.
 pub(super) fn sync_each(files: Vec<(PathBuf, fs::File)>) -> Result<(), WriteError> {
     files.into_iter().try_for_each(|(dest, file)| {
         file.sync_all()
@@ -446,14 +453,18 @@ pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<bool> {
     }
 }
 
-/// Returns a temporary path beside a file, chosen so that services do not load it. Shells, nginx, cron and sudo skip the
-/// leading dot, and logrotate and apt skip the trailing `~`. Go's globs match dotfiles, so the extension is dropped too.
+/// Returns a temporary path beside `path`, named so that services do not load the file:
+///
+/// - It starts with a dot, so shells, nginx, cron and sudo skip it.
+/// - It ends with `~`, so logrotate and apt skip it.
+/// - It lacks the original extension, because Go's globs also match dotfiles.
 pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
     let name = digest([path.file_name().unwrap_or_default().as_encoded_bytes()]);
     path.with_file_name(format!("{prefix}{name:.16}~"))
 }
 
-/// Removes the temporary files that a killed process left beside `dest`, including the names that older releases used.
+/// Removes the temporary files that a killed process left beside `dest`. Also looks for them under
+/// the names that older releases used.
 pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
     let Some(dest) = open(dest)? else {
         return Ok(());
@@ -468,7 +479,8 @@ pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
     found.try_for_each(fs::remove_file)
 }
 
-/// Reads the extended attributes of a regular file; none if there is no such file.
+/// Reads the extended attributes of `path`. Returns `None` if it is missing or is not a regular
+/// file.
 pub(super) fn read_extended(path: &Path) -> io::Result<Option<ExtendedAttributes>> {
     let is_file = path.symlink_metadata().is_ok_and(|found| found.is_file());
     is_file

@@ -13,14 +13,15 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::schema::template::TemplateText;
 use crate::agent::hook::{PrintLine, status};
 
-/// The time after which an empty template counts as intended.
+/// The time after which an empty template file is accepted as deliberately empty, rather than still
+/// being copied.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// The interval at which the template is polled. New content counts as complete after one interval without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Waits for a template's content if the template was just truncated and would empty its output
-/// file. Returns whether the caller must render again.
+/// Waits for new content in a template file that was just truncated, because rendering it now would
+/// empty the output file. Returns whether the caller must render again.
 pub(crate) async fn wait_for_sources(
     plan: &StatePlan,
     prepared: &Prepared,
@@ -51,7 +52,8 @@ pub(crate) async fn wait_for_sources(
             return true;
         }
 
-        // Render again if a source has changed, because the template may have been empty only while it was read.
+        // Render again if a template file has changed since it was read. It may have been empty
+        // only briefly, while it was being overwritten.
         if plan.has_other_sources(&prepared.signature) {
             return true;
         }

@@ -30,25 +30,26 @@ pub(crate) struct Prepared {
     pub(crate) tree: String,
     /// The digest by which a rollout identifies these keys; empty for a hook without `rollout`.
     pub(crate) state: String,
-    /// Whether the key of the hook does not exist.
+    /// Whether the key that the hook watches is missing from the store.
     pub(crate) is_missing: bool,
     /// Whether the snapshot may be incomplete, because the hook lacks read permission for some keys.
     pub(crate) is_partial: bool,
     /// The part of the watched keys that the hook lacks permission to read or watch, if any.
     pub(crate) gap: Option<Gap>,
-    /// The reason why the hook must not act on these keys.
+    /// The details of why the hook must not apply these keys. Set if the cluster was replaced, and
+    /// the new cluster lacks keys that the hook used.
     pub(crate) hold: Option<Hold>,
-    /// Whether the snapshot contains a different version of this hook's own definition.
+    /// Whether the key that defines this hook now holds a different version than the running one.
     pub(crate) is_outdated: bool,
-    /// The rendered files, or the error that prevented rendering.
     pub(crate) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The templates' warnings. They never quote a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
     /// The digest of the rendered files or of the error. Without templates, it is the digest of the keys.
     pub(crate) digest: String,
-    /// The metadata of the hook's files on disk, taken before the templates were read.
+    /// The metadata of the hook's output and source files, for detecting later edits. It is taken
+    /// before the templates are read.
     pub(crate) signature: Signature,
-    /// The result of re-reading the hook's sources. Only a hook with `rollout` sets it.
+    /// The result of rereading the hook file and its templates. Set only for a hook with `rollout`.
     pub(crate) sources: SourceCheck,
 }
 
@@ -60,13 +61,16 @@ pub(crate) struct SourceCheck {
     /// The number of the latest `rollout wait` request for which the hook file and keys were
     /// reread.
     pub(crate) confirmed: u64,
-    /// Whether a newer request cannot be confirmed, because the hook file has changed on disk.
+    /// Whether the hook file has changed on disk, which keeps this hook from confirming a newer
+    /// `rollout wait` request.
     pub(crate) is_outdated: bool,
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates, and confirms the `rollout wait` request numbered `probe`.
-    /// If the hook file has changed on disk, keeps the earlier request number `confirmed` instead.
+    /// Hashes the hook's settings and templates in response to `rollout wait`.
+    ///
+    /// `probe` is the number of the new request, and `confirmed` is the number of the last
+    /// confirmed request. The new request is not confirmed if the hook file has changed on disk.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest for a hook that is defined in a key, because changes to its text count as key changes.
         if plan.hook.source.is_some() {
@@ -178,7 +182,8 @@ async fn try_prepare(
     .await
 }
 
-/// Runs a job in the sandbox, reusing and then updating the plan's cached `order_verdicts`.
+/// Renders templates in the sandbox. Uses and updates `plan.order_verdicts`, which caches whether
+/// the output depends on the order of mappings.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,
@@ -221,7 +226,8 @@ fn to_files(plan: &StatePlan, texts: Vec<String>) -> Vec<Rendered> {
     files.collect()
 }
 
-/// Updates the host's name and address if `vars` or a template needs them. Fails while the daemon has yet to respond.
+/// Fetches the host's name and address from its daemon, if `vars` or a template needs them. Fails
+/// if the daemon has not responded yet.
 pub(crate) async fn look_up_host(
     plan: &StatePlan,
     tree: &Tree,

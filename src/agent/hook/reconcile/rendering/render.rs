@@ -19,10 +19,10 @@ use crate::agent::hook::schema::template::{Syntax, Template, TemplateText};
 use crate::agent::hook::subject::Api;
 use crate::util::user_file;
 
-/// The reason why a hook has no files to write.
+/// The reason why a hook's files could not be rendered and prepared for writing.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PrepareError {
-    /// A template file is unreadable, or failed the safety checks.
+    /// A template file is unreadable, or has an unsafe owner or unsafe permissions.
     #[error("{0}")]
     Source(HookError),
     #[error(
@@ -42,7 +42,8 @@ pub(crate) enum PrepareError {
 }
 
 impl PrepareError {
-    /// Returns a few words for a status line, if a template has called `fail` or has exceeded a limit.
+    /// Returns a short error summary for the status line if a template has called `fail` or
+    /// exceeded a limit. Returns `None` for other errors.
     pub(crate) fn fail_message(&self) -> Option<&str> {
         let Self::Render(error) = self else {
             return None;
@@ -68,7 +69,7 @@ impl From<SandboxError> for PrepareError {
     }
 }
 
-/// The templates of one hook.
+/// A hook's templates, with the context needed to load and render them.
 pub(crate) struct Templates<'h> {
     pub(crate) hook_name: &'h str,
     pub(crate) hook: &'h Hook,
@@ -174,7 +175,7 @@ pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
         .collect()
 }
 
-/// Checks the value of a key as a template, and returns the warnings.
+/// Validates a template that is stored in `key`, and returns its warnings.
 pub(crate) fn check_stored_template(
     key: &str,
     value: &[u8],
@@ -188,7 +189,7 @@ pub(crate) fn check_stored_template(
     )?)
 }
 
-/// Checks the syntax and the limits of a template.
+/// Compiles a template without rendering it, and fails on a syntax error or an exceeded limit.
 pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), SandboxError> {
     compile_one(Task::CheckSyntax, name, text.to_owned(), Options::default()).map(drop)
 }
@@ -210,7 +211,8 @@ fn compile_one(
     )
 }
 
-/// Compiles templates, and returns their warnings. That needs the sandbox too, because the compiler evaluates constant expressions.
+/// Compiles templates, and returns their warnings. Compilation runs in the sandbox, like rendering,
+/// because the compiler evaluates constant expressions.
 pub(crate) fn compile(
     task: Task,
     templates: Vec<JobTemplate>,

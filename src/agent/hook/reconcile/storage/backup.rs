@@ -1,4 +1,5 @@
-//! Backups of rendered files. They are kept in the state directory, because a service might load a backup beside its file.
+//! Backups of rendered files. They are kept in the state directory, because a service might load a
+//! backup that is stored next to its configuration file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -65,7 +66,8 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         Ok(true) => lines.push(String::from(
             "restored the old files, because the hook ended before it had accepted the new ones",
         )),
-        // Skip the cleanup, because the old files that could not be restored still have temporary names.
+        // Skip the removal of temporary files, because it would also delete the old files that
+        // could not be restored.
         Err(error) => return vec![format!("warning: {error}")],
     }
 
@@ -84,7 +86,8 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         .filter_map(|dest| dest.parent())
         .collect();
 
-    // Scan whole directories, because a service may also load the backup of a file that no hook renders any more.
+    // Scan whole directories, to also find the backups of files that no hook renders any more. A
+    // service could load those backups by mistake too.
     for entry in directories
         .into_iter()
         .flat_map(fs::read_dir)

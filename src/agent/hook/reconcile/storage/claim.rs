@@ -13,7 +13,6 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 /// A failure to lock an output file for one hook.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ClaimError {
-    /// The file is already claimed by the named hook.
     #[error("{0} is also written by the hook {1}; give each hook a `dest` of its own")]
     Taken(PathBuf, String),
     #[error("cannot lock {0}: {1}")]
@@ -37,11 +36,12 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Carries a pending command over when a hook that is defined in a key is renamed. Otherwise the
-/// new hook could find its files up to date, and leave the service down.
+/// Transfers the `is_command_pending` flag to the new name when a hook that is defined in a key is
+/// renamed. Without the flag, the renamed hook could find its files up to date, skip the command,
+/// and leave the service down.
 ///
-/// Call this before [`claim`], which overwrites the previous hook's name in the lock files. The
-/// record is saved at once, because that name cannot be looked up again.
+/// Call this before [`claim`], which overwrites the old name in the lock files. The record is saved
+/// at once, because the old name cannot be looked up again.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,
@@ -55,7 +55,8 @@ pub(crate) fn inherit_pending_command(
     file.save(record).map_err(StateError::Write)
 }
 
-/// Returns whether one of the plan's output files was last written by another hook that ended with its command pending.
+/// Returns whether another hook last wrote one of this hook's output files, and then stopped before
+/// its command had succeeded.
 fn has_unfinished_predecessor(plan: &StatePlan) -> bool {
     plan.resolved_dests().into_iter().any(|dest| {
         let path = to_path(plan, &dest);

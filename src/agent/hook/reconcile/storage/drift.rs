@@ -21,16 +21,18 @@ use crate::fleet::report::Drift;
 #[derive(Default)]
 pub(crate) struct DriftDetector {
     signature: Signature,
-    /// The digests with which the files were compared.
+    /// The digest that each output file was expected to have at the last inspection.
     written: BTreeMap<PathBuf, String>,
-    /// For each file that was seen to exist, whether it has had the template's `mode` and `owner`.
+    /// The files that an inspection has found. The value is true once the file was seen with the
+    /// template's `mode` and `owner`.
     seen: BTreeMap<PathBuf, bool>,
     /// Whether the last inspection found drift, and [`correct_attributes`] has not run since.
     pub(crate) needs_correction: bool,
 }
 
 impl DriftDetector {
-    /// Returns whether anything has changed since the last inspection.
+    /// Returns whether the output files' metadata, or their digests in `record`, have changed since
+    /// the last call of `inspect`.
     pub(crate) fn is_outdated(&self, plan: &StatePlan, record: &RenderRecord) -> bool {
         self.written != record.files || self.signature != plan.signature_of_files()
     }
@@ -42,8 +44,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // Reset `seen` for files that the hook has rewritten. A rollback may restore an older
-        // `mode`, which must not count as drift.
+        // For each file that the hook has rewritten, forget that it had the template's `mode` and
+        // `owner`. A rollback may restore an older `mode`, which must not be reported as an
+        // external change.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -103,11 +106,13 @@ impl DriftDetector {
             return Some(Deviation::Content(content));
         }
 
-        // Report a wrong mode or owner only if it was correct earlier. Otherwise the cause may be an edit of the hook file.
+        // Report a wrong mode or owner only if the file had the right ones earlier. If it never had
+        // them, the mismatch may come from an edit of the hook's `mode` or `owner` setting.
         (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
     }
 
-    /// Returns whether a file has been missing from a tmpfs since the hook started.
+    /// Returns whether a reboot explains why `dest` is missing: the file is on a tmpfs, and has not
+    /// been seen since the hook started.
     fn is_lost_by_reboot(&self, dest: &Path) -> bool {
         !self.seen.contains_key(dest) && dest.ancestors().any(is_in_memory)
     }
@@ -124,8 +129,9 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .is_ok_and(|found| found.is_file())
 }
 
-/// Restores the `mode` and `owner` of drifted files. It does not wait for a rollout turn, because an exposed secret
-/// would otherwise stay readable for as long as the rollout is halted.
+/// Restores the `mode` and `owner` of files that another program has changed. Does not wait for a
+/// rollout turn, because an exposed secret would then stay readable for as long as the rollout is
+/// halted.
 pub(crate) fn correct_attributes(
     plan: &StatePlan,
     record: &RenderRecord,
@@ -144,8 +150,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // Skip the file if its configured `mode` or `owner` differs from the last good version.
-        // That setting may be the very change that was rolled back.
+        // If the hook uses rollbacks, skip a file whose configured `mode` or `owner` differs from
+        // its last good version. Applying that setting could repeat the change that was rolled
+        // back.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -155,7 +162,8 @@ pub(crate) fn correct_attributes(
     result
 }
 
-/// Lists the recorded changes for the hook's status.
+/// Lists the recorded changes that other programs made to the rendered files, for the hook's
+/// status.
 pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
     let changes = record.drift.iter().map(|(dest, change)| Drift {
         path: dest.display().to_string(),
@@ -165,7 +173,8 @@ pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
     changes.collect()
 }
 
-/// Merges a file's recorded drift (`known`) with its current drift (`found`), and returns the drift to record.
+/// Returns the external change to record for a file, given the change recorded so far (`known`) and
+/// the change now seen on disk (`found`).
 fn merge(
     known: Option<ForeignChange>,
     found: Option<ForeignChange>,
@@ -176,11 +185,13 @@ fn merge(
     };
 
     match found {
-        // Keep the original timestamp, because a failed check or a `chmod` also advances ctime.
+        // This edit is already recorded, so keep its original time. The new time comes from the
+        // file's ctime, which a `chmod` or the restore after a failed check also advances.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // Forget the edit instead of marking it as restored, because `drift: report` never restores
-        // content. Someone reverted the edit, or a new rendering replaced it.
+        // The external edit is gone, because someone reverted it or a new rendering replaced it.
+        // Drop the record instead of marking it as restored, because `drift: report` never restores
+        // content.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         None => Some(ForeignChange {
             is_restored: true,

@@ -1,8 +1,8 @@
-//! Stores the last good files, which a hook with `on-failure: rollback` restores after a failure.
-//! They are kept together in the JSON file `NAME.good`, beside the state file.
+//! Stores the last successfully applied files, which a hook with `on-failure: rollback` restores
+//! after a failure. They are kept together in the JSON file `NAME.good`, beside the state file.
 //!
-//! Backups cannot serve this purpose: they may contain edits by other programs, and are not
-//! replaced as a set.
+//! The hook's per-file backups cannot be used for a rollback: they may contain edits by other
+//! programs, and are not replaced as a set.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -53,7 +53,7 @@ enum Entry {
     },
 }
 
-/// The stored form of [`ExtendedAttributes`].
+/// The serializable form of [`ExtendedAttributes`], which is saved with the last good files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredAttributes {
     values: BTreeMap<String, Vec<u8>>,
@@ -150,9 +150,9 @@ impl FileSet {
         }
     }
 
-    /// Removes externally edited files from this set under `drift: report`, so that restoring the
-    /// set preserves the edits. A file stays in the set if the hook itself has since written other
-    /// content to it.
+    /// With `drift: report`, removes externally edited files from this set, so that a rollback
+    /// preserves the edits. Keeps a file if the hook itself last wrote something other than the
+    /// version in this set.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
@@ -176,7 +176,8 @@ impl FileSet {
             .collect()
     }
 
-    /// Inherits the history of the `previous` good files, and records that these files were rendered from `state`.
+    /// Makes this set the successor of the `previous` good files, and takes over their rollback
+    /// history. `state` is the digest of the keys from which this set was rendered.
     pub(crate) fn follow(&mut self, previous: Self, state: &str) {
         let replaced = previous.to_contents();
         self.lineage = previous.lineage;
@@ -186,9 +187,11 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the previous generation of good files, unless it is a useful rollback target. It
-    /// must have been rendered from `proven`, the state that succeeded on all hosts. It must also
-    /// differ from `wanted`, the files about to be applied.
+    /// Discards the previous set of good files, unless both of these conditions make it useful for
+    /// a rollback:
+    ///
+    /// - It was rendered from `proven`, the version of the keys that succeeded on all hosts.
+    /// - It differs from `wanted`, the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self
@@ -200,8 +203,8 @@ impl FileSet {
         }
     }
 
-    /// Returns the previous generation of good files, with the current modes and owners. Returns
-    /// `None` if that generation was not kept, or had different paths.
+    /// Returns the set of files that was applied successfully before this set, but with this set's
+    /// modes and owners. Returns `None` if the earlier set was not kept, or had different paths.
     pub(crate) fn into_earlier(mut self) -> Option<Self> {
         let (lineage, mut contents) = self.lineage.into_earlier()?;
         self.lineage = lineage;
@@ -238,7 +241,7 @@ impl FileSet {
             || file.owner.group.is_some_and(|wanted| wanted != group)
     }
 
-    /// Returns whether every path in this set is recorded as absent.
+    /// Returns whether none of the files existed when this set was recorded.
     pub(crate) fn is_empty(&self) -> bool {
         self.files.values().all(|entry| *entry == Entry::Absent)
     }
@@ -257,7 +260,8 @@ impl FileSet {
         })
     }
 
-    /// Durably writes this set back to disk. If one file fails, the other files are still restored.
+    /// Restores each file to its saved version, and syncs it to disk. If one file fails, the other
+    /// files are still restored.
     pub(crate) fn restore(&self) -> Result<(), WriteError> {
         let results = self.files.iter().map(|(dest, entry)| {
             if Entry::read(dest).is_ok_and(|found| found == *entry) {

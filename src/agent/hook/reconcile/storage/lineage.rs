@@ -1,25 +1,25 @@
-//! Keeps the files that last succeeded on a whole rollout, as a rollback target.
+//! Keeps the files that last succeeded on all hosts of a rollout, as a rollback target.
 //!
-//! A host's last good files were verified only on that host, and may still fail later. So the host also keeps the previous
-//! set of files.
-//! At the host's next turn, the cluster tells it which set is *proven*, meaning that it succeeded on all hosts.
+//! A host's most recent good files were verified only on that host, and may still fail later. So
+//! the host also keeps the previous set of files. At the host's next turn, the cluster tells it
+//! which of the two sets has succeeded on all hosts. That set is called *proven*.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The number of versions of the keys that are remembered for one set of files.
+/// The maximum number of key versions remembered as having rendered the same files.
 const VERSIONS_MAX: usize = 16;
 
 /// The content of each file, in base64.
 pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
-/// The history of the last good files: the key versions that they were rendered from, and the files that they replaced.
-/// Releases before 0.4.0 ignore this history, and drop it when they save.
+/// The history of the last good files: the key versions that they were rendered from, and the files
+/// that they replaced. Releases older than 0.4.0 ignore this history, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The digests of the key values from which the last good files were rendered, newest first.
+    /// A digest for each version of the keys that rendered to the last good files, newest first.
     values: Vec<String>,
     earlier: Option<EarlierFiles>,
 }
@@ -35,8 +35,8 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that new files have become the last good files. The replaced `contents` are stored
-    /// in `earlier`, unless that field is already set.
+    /// Records that the last good files were replaced. Keeps their old `contents` for a later
+    /// rollback, unless an even earlier version is already kept.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -44,7 +44,7 @@ impl Lineage {
         }
     }
 
-    /// Records `state` as a version of the keys from which the last good files are rendered.
+    /// Records that the keys with the digest `state` render the last good files.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -52,8 +52,11 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Keeps `earlier` only if it is needed to roll back to `state`, the keys that last succeeded
-    /// on all hosts. It is not needed if the last good files match `state` too.
+    /// Drops the older set of files in `earlier`, unless a rollback to `state` needs it. `state` is
+    /// the digest of the keys that last succeeded on all hosts.
+    ///
+    /// The older files are needed only if they were rendered from `state` and the last good files
+    /// were not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -67,7 +70,8 @@ impl Lineage {
         }
     }
 
-    /// Returns the lineage and the contents of the files that preceded the last good files, if they were kept.
+    /// Returns the history and contents of the set of files that the last good files replaced, or
+    /// `None` if that set was not kept.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((
@@ -80,7 +84,8 @@ impl Lineage {
     }
 }
 
-/// Extracts the digest of the key values from a rollout state. All hosts agree on this part; see `View::has_values_of`.
+/// Returns the first of the two digests in a `View::state` string. It covers only keys with values,
+/// so all hosts agree on it; see `View::has_values_of`.
 fn to_values(state: &str) -> String {
     state.split('+').next().unwrap_or_default().to_owned()
 }

@@ -22,7 +22,8 @@ use crate::util::user_file::excerpt;
 /// The version of the `NAME.origin` file format.
 const FORMAT: u32 = 1;
 
-/// The maximum number of keys that are recorded for each watched key. Larger sets are sampled evenly.
+/// The maximum number of key names recorded per watched subtree. For a larger subtree, an evenly
+/// spaced sample is recorded.
 const KEYS_MAX: usize = 1000;
 
 /// The cluster and the keys from which a hook last rendered its files.
@@ -35,7 +36,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Records the cluster and the key names of `tree`. Skips the write if both are unchanged.
+    /// Records the cluster of `tree` and a sample of its key names. Skips the write if both are
+    /// unchanged.
     pub(crate) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
         let sample = tree.parts().iter().flat_map(|part| {
             let keys = part.list_keys();
@@ -65,7 +67,9 @@ impl Origin {
     }
 }
 
-/// Returns the reason why a hook must not act on `tree`, if any. `files` is its rendering, or `None` if that failed.
+/// Returns why the hook must pause instead of applying `tree`, if the cluster was replaced and
+/// lacks the hook's keys. `files` holds the files rendered from `tree`, or `None` if rendering
+/// failed.
 pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
     if !plan.has_templates() {
         return None;
@@ -90,7 +94,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         .as_deref()
         .zip(cluster)
         .is_some_and(|(known, found)| known != found);
-    // Detect a reinstalled cluster by its lower index, because etcd derives the same id from the same members.
+    // Treat a lower index as a sign that the cluster was reinstalled. The cluster id may not show a
+    // reinstall, because etcd derives the same id from the same members.
     let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
     if !is_another && !is_rewound {
         return None;
@@ -98,13 +103,14 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // Decide whether one key is enough to show that the data was restored:
+    // Decide whether the presence of `key` alone shows that the hook's keys are back. That is so in
+    // two cases:
     //
-    // - A permanent key is enough, because an operator must have written it.
-    // - Any key is enough if the cluster received all keys at once, as from a backup.
+    // - The key has no TTL or lease, so an operator must have written it.
+    // - The cluster received all keys at once, as from a backup.
     //
-    // Otherwise wait for every key, because announcers return one by one and a load balancer needs
-    // all of them.
+    // If no key qualifies, wait for all keys, because announcers return one by one and a load
+    // balancer needs all of them.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {
@@ -112,11 +118,13 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Consider every key, because releases up to 0.2.0 did not record which keys the hook had.
+        // Releases up to 0.2.0 did not record which keys the hook had, so look for a sufficient key
+        // among all current keys.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 
-    // Check each watched key separately, because restored settings do not prove that, say, the passwords are back too.
+    // Check each watched key separately, because the data may be only partly restored. For example,
+    // the settings may be back while the passwords are still missing.
     let mut missing = Vec::new();
     for part in tree.parts() {
         let keys = origin

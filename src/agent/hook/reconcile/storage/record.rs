@@ -21,7 +21,8 @@ use crate::host::atomic_file;
 /// The newest version of the state file's format.
 const FORMAT: u32 = 2;
 
-/// The value of `verified` for a hook without `verify`.
+/// The value that `RenderRecord::verified` stores in place of a digest if the hook has no `verify`
+/// command.
 pub(crate) const NO_VERIFY: &str = "none";
 
 /// The content of a hook's state file: what it last applied, and the progress of any unfinished change.
@@ -43,11 +44,12 @@ pub(crate) struct RenderRecord {
     pub(crate) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
-    /// The digests of the files before the pending change. A file is backed up only while it
-    /// matches this digest, so that the backup stays the working version.
+    /// The digest of each file before the pending change. A file is backed up only if it still has
+    /// this digest, so that an unverified file never replaces the backup of the working one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) working: BTreeMap<PathBuf, String>,
-    /// Whether the user was known to have read access to all keys that were last applied.
+    /// Whether the hook was known to have read permission for all its watched keys when it last
+    /// applied them.
     pub(crate) was_whole: bool,
     /// The progress of the current change. Only a hook with `verify`, rollback or `rollout` records
     /// it.
@@ -62,16 +64,20 @@ pub(crate) struct RenderRecord {
     /// The last external change to each output file. Release 0.3.0 ignores this field.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) drift: BTreeMap<PathBuf, ForeignChange>,
-    /// The digest of the last `verify` that has passed. Releases before 0.4.0 ignore it.
+    /// The digest of the `verify` command that last passed, used to detect an edit of that command.
+    /// Releases older than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verified: Option<String>,
-    /// The digest of the hook's file and local templates when they last passed. Releases before 0.4.0 ignore it.
+    /// The digest of the hook's file and local templates at the hook's last success. Releases older
+    /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sources: Option<String>,
-    /// The digest of the command and the checks when they last ran and passed. Releases before 0.4.0 ignore it.
+    /// The digest of the hook's command and checks at their last successful run. Releases older
+    /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) commands: Option<String>,
-    /// The last successful version of a hook that is defined in a key. Releases before 0.4.0 ignore this field.
+    /// The hook definition that last succeeded, if the hook is defined in a key. Releases older
+    /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
     /// Whether the hook had succeeded with a different watched key, before its `key` setting was edited.
@@ -96,7 +102,7 @@ pub(crate) enum Deviation {
     Content(String),
     /// The file is missing, or no longer a regular file.
     Removed,
-    /// The file lacks the template's `mode` or `owner`.
+    /// The file's mode or owner differs from the template's `mode` or `owner` setting.
     Attributes,
 }
 
@@ -122,27 +128,34 @@ impl RenderRecord {
         serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Converts the record to the format that the plan needs, and removes the saved rollback files if they are stale.
+    /// Updates the record to match the hook's current settings. A hook with `verify`, rollback or
+    /// `rollout` needs the newer file format.
+    ///
+    /// Also removes the files saved for a rollback, if the hook no longer rolls back or the record
+    /// was in the old format.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // Record that the hook had no `verify` if its state file is in format 1, so that a newly
-        // added `verify` is detected as an edit.
+        // A state file without `format` was written for a hook that had no `verify`. Record that
+        // fact, so that a newly added `verify` is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard the saved progress if the hook is no longer guarded or no longer rolls back. A pending command still runs.
+        // Discard the saved progress if rollback was turned off, or if the hook now uses none of
+        // `verify`, rollback and `rollout`. A pending command still runs, because it is recorded
+        // separately.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
 
-        // Mark an interrupted change as settled if no command is pending: it either touched no file or has succeeded.
-        // It must not be resumed, because its rollout turn may already have been released.
+        // Treat an interrupted change as finished if no command is pending, because the change
+        // either touched no file or has succeeded. Resuming it would be unsafe, because the host
+        // may already have given up its turn.
         if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
             self.progress = Some(Progress::Settled);
         }
@@ -159,8 +172,9 @@ impl RenderRecord {
         digest.filter(|digest| !digest.is_empty())
     }
 
-    /// Clears the digest of each file whose digest in `next` differs. After a crash during the replacement,
-    /// the hook's own writes are then not mistaken for drift.
+    /// Clears the recorded digest of each file that is about to be replaced, meaning that its
+    /// digest in `next` differs. If the hook crashes during the replacement, it then does not
+    /// mistake its own writes for external edits.
     pub(crate) fn forget_replaced(&mut self, next: &BTreeMap<PathBuf, String>) {
         for (dest, digest) in &mut self.files {
             if next.get(dest).is_some_and(|next| next != digest) {
@@ -201,7 +215,8 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse a hook with `rollout`, whose halt applies to all hosts. Only such a hook has a non-empty `state`.
+    // Refuse to retry a hook with `rollout` locally, because its failure has halted all hosts. Such
+    // a hook is recognized by its non-empty `view.state`.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -236,7 +251,9 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // Keep the record of a hook that is defined in a key, even if its new version watches a different first key.
+        // A record is normally reset when the hook's first watched key changes. Keep it for a hook
+        // whose definition is stored in the cluster, because the record holds the previous
+        // definition, which a rollback needs.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }
@@ -279,8 +296,9 @@ impl RecordFile {
                 Some(Progress::Settled | Progress::Undone { .. })
             );
         match replace_file(&self.path, &text) {
-            // On a full disk, overwrite in place, because the host holds its rollout turn until the state file is saved.
-            // A torn write is tolerable, because a damaged state file is treated as missing.
+            // Overwrite the state file in place if the disk is full, because the host cannot end
+            // its rollout turn until the file is saved. A torn write is tolerable, because a
+            // damaged state file is treated as missing.
             Err(error) if ends_change && atomic_file::is_full(&error) => {
                 atomic_file::overwrite_json(&self.path, &text)
                     .map_err(|_| error)?

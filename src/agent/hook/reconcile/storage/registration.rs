@@ -1,7 +1,8 @@
 //! Files in the state directory that record which rollouts this host's hooks have joined.
 //!
-//! A hook writes a note file, `.DIGEST.rollout`, before its first request. The note remains when the hook file is removed
-//! or changed. The hook service can therefore leave the old rollout, even if the service was stopped during the edit.
+//! A hook writes the file `.<digest>.rollout` before its first rollout request. That file remains
+//! when the hook is removed or edited. It tells `etcd-hooks.service` which rollout to leave, even
+//! if the service was not running during the edit.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
     format: u32,
-    /// The directory of the hook's file.
+    /// The directory of the hook's file, which is read to find out whether the hook still belongs
+    /// to the rollout.
     directory: PathBuf,
     group: Group,
 }
@@ -45,7 +47,8 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Writes and locks a note file beside the `state` file, recording that a hook in `directory` has joined the rollout.
+    /// Records that a hook in `directory` has joined the rollout `group`, by writing and locking a
+    /// file beside the `state` file.
     pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
@@ -57,7 +60,8 @@ impl Registration {
             group,
         };
         let write = || replace_file(&path, &serde_json::to_string(&note)?);
-        // Write only if the note differs, so that a hook can restart on a full disk.
+        // Write the registration file only if its content differs, so that a hook can restart on a
+        // full disk.
         if Note::read(&path).as_ref() != Some(&note) {
             write().map_err(StateError::Write)?;
         }
@@ -86,8 +90,9 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether the note is obsolete for a hook that is defined in a key. A changed hook stays in the rollout of its
-    /// previous version until the new version has passed.
+    /// Returns whether a hook that is defined in a key no longer belongs to the recorded rollout.
+    /// After an edit, the hook stays in its old rollout until the new definition has been applied
+    /// successfully.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {
@@ -118,7 +123,8 @@ pub(crate) fn to_group(name: &str, subject: &Subject) -> Group {
     }
 }
 
-/// Leaves obsolete rollouts at startup and whenever `wake` is notified, retrying failed requests. Never returns.
+/// Unregisters this host from rollouts that its hooks no longer use. Runs at startup and whenever
+/// `wake` is notified, and retries failed requests. Never returns.
 pub(crate) async fn keep_leaving(state: &Path, client: &Client, wake: &Notify, print: PrintLine) {
     loop {
         let mut print_errors = print;
@@ -130,7 +136,9 @@ pub(crate) async fn keep_leaving(state: &Path, client: &Client, wake: &Notify, p
     }
 }
 
-/// Leaves each rollout whose note file in the `state` directory is obsolete. Returns false if a request must be retried.
+/// Leaves the rollouts that this host no longer belongs to, because their hook file was removed or
+/// changed. The registration files in the `state` directory identify them. Returns false if a
+/// request must be retried.
 pub(crate) async fn leave_obsolete(
     state: &Path,
     client: &Client,
@@ -149,7 +157,8 @@ pub(crate) async fn leave_obsolete(
             continue;
         };
 
-        // Skip a locked note, because its hook is still running and must keep its turn.
+        // Skip a registration whose file is locked, because the hook is still running and must keep
+        // its turn.
         let Ok(_lock) = Lock::take(&path) else {
             continue;
         };
@@ -160,7 +169,8 @@ pub(crate) async fn leave_obsolete(
             Ok(Err(error)) if !error.is_final() => error.to_string(),
             Err(_) => String::from("no response"),
             Ok(_) => {
-                // Ignore an error, because a leftover note only repeats this harmless request.
+                // Ignore an error. If the file remains, the request to leave is sent again later,
+                // which is harmless.
                 let _ = fs::remove_file(&path);
                 print(name, &format!("left the rollout of {key}"));
                 continue;

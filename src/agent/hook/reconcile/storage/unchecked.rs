@@ -1,8 +1,12 @@
-//! Installs new files provisionally for the hook's `check`, and restores the old files if it fails.
+//! Installs new files provisionally for the hook's `check`, and restores the old files if the check
+//! fails.
 //!
-//! Each old file is kept as a hard link in its own directory, so restoring it needs no disk space and changes no attribute.
-//! The journal `NAME.unchecked` lists the files. It is written before the first file is replaced, and removed before the
-//! command runs. A hook that finds a journal restores the old files.
+//! Each old file is kept as a hard link next to the new file, so restoring it needs no disk space
+//! and changes no attribute.
+//!
+//! The journal `NAME.unchecked` lists the files. It is written before the first file is replaced,
+//! and removed before the command runs. If the hook finds a leftover journal, for example after a
+//! crash, it restores the old files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,7 +23,8 @@ use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
 /// The version of the journal's format.
 const FORMAT: u32 = 1;
 
-/// New files that are in place provisionally. Dropping this without a commit restores the old files.
+/// New files that have replaced the old files so that the hook's `check` can test them. Dropping
+/// this without a commit restores the old files.
 pub(crate) struct UncheckedFiles {
     plan: Arc<StatePlan>,
     dests: Vec<PathBuf>,
@@ -85,7 +90,7 @@ impl UncheckedFiles {
         remove_journal(&self.plan)
     }
 
-    /// Restores the old files, durably.
+    /// Restores the old files, and syncs them to disk.
     pub(crate) fn revert(self) -> Result<(), WriteError> {
         restore_old_files(&self.plan).map(drop)
     }
@@ -121,12 +126,13 @@ impl Journal {
     }
 }
 
-/// Returns whether files may be in place that have not passed the check.
+/// Returns whether any installed output file may not have passed the hook's `check` yet.
 pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }
 
-/// Restores the files that the journal lists. Returns whether there was a journal. It is safe to repeat after a crash.
+/// Restores the files that were replaced provisionally for the hook's `check`, as listed in
+/// `NAME.unchecked`. Returns whether that list existed. The call is safe to repeat after a crash.
 pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
     let path = to_journal_path(plan);
     let journal = match fs::read(&path).and_then(|bytes| Journal::parse(&bytes)) {
@@ -135,7 +141,7 @@ pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
         Err(error) => return Err(WriteError::reading(&path, error)),
     };
 
-    // One failure must not keep the other files from being restored.
+    // Continue after an error, so that the other files are still restored.
     let mut result = Ok(());
     for (dest, old) in &journal.files {
         let restored = restore_old_file(dest, *old);
@@ -171,13 +177,15 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
     match old {
         OldFile::Absent => remove_if_exists(&target)?,
         OldFile::Kept => match output::install(&kept, &target) {
-            // Ignore a missing kept file, because an earlier attempt has already restored it.
+            // Ignore a missing copy of the old file, because an earlier attempt has already moved
+            // it back.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             installed => installed?,
         },
     }
 
-    // Remove the kept link, which still exists if the file was never replaced or is a mount point.
+    // Remove the saved link to the old file. It still exists if `dest` was never replaced, or if
+    // `dest` is a mount point.
     remove_if_exists(&kept)?;
     sync_directory_of(&target)
 }

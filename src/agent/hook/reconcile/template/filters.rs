@@ -1,7 +1,8 @@
 //! The filters and tests of templates. This module does no I/O.
 //!
-//! MiniJinja's filters treat a missing value as empty and spell booleans as Python does, and they cannot be wrapped under
-//! their own names. So each has a checked wrapper under another name, which `source` substitutes in the template.
+//! MiniJinja's filters treat a missing value as empty, and spell booleans as Python does. Each
+//! filter therefore has a wrapper that checks its input. A wrapper cannot have the same name as its
+//! filter, so the `source` module rewrites templates to call the wrappers.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,14 +17,15 @@ use super::{ansible, quote, trace};
 
 pub(crate) use super::text::{CHECKED, OPERAND};
 
-/// The name of the template function that checks that a sliced value is defined.
+/// The name of the internal template function that fails for an undefined value. It is inserted
+/// around the subject of a slice, such as `x` in `x[1:]`.
 pub(crate) const DEFINED: &str = "__defined";
 
-/// The name of the internal function that keeps a loop's `else` from running after a `break` at the first item.
-/// The function stores a flag, and returns the flag's previous value.
+/// The name of an internal template function that stores a flag and returns the previous flag. It
+/// works around MiniJinja, which wrongly runs a loop's `else` after a `break` at the first item.
 pub(crate) const BROKE: &str = "__broke";
 
-/// Filters whose input is used as text.
+/// The filters whose input is converted to a string before they run.
 #[rustfmt::skip]
 const OF_TEXT: &[&str] = &[
     "b64decode", "b64encode", "basename", "capitalize", "center", "dirname", "e", "escape", "forceescape", "format",
@@ -31,7 +33,7 @@ const OF_TEXT: &[&str] = &[
     "string", "striptags", "title", "trim", "truncate", "upper", "urlencode", "wordcount", "wordwrap", "quote", "regex_replace",
 ];
 
-/// Filters that use all items of their input.
+/// Filters that use every item of their input, so that an undefined item is an error.
 #[rustfmt::skip]
 const OF_ITEMS: &[&str] = &["join", "max", "min", "pprint", "sum", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "tojson"];
 
@@ -48,7 +50,7 @@ fn checked_names() -> impl Iterator<Item = &'static str> {
     [OF_TEXT, OF_ITEMS, OF_VALUE].into_iter().flatten().copied()
 }
 
-/// Returns whether a filter has a wrapper that checks its arguments.
+/// Returns whether the filter `name` is one of those that are wrapped to validate their arguments.
 pub(crate) fn is_checked(name: &str) -> bool {
     checked_names().any(|known| known == name)
 }
@@ -261,7 +263,8 @@ fn add_quoting(engine: &mut Environment<'static>) {
     engine.add_test("name", is(quote::is_name));
 }
 
-/// Escapes a value for HTML. Safe values are escaped too, because `safe` here only permits line breaks.
+/// Escapes a value for HTML, even if it is marked with `| safe`. In hook templates, that filter
+/// only permits line breaks.
 fn escape(value: &Value) -> Value {
     let text = quote::escape_html(&value.to_string());
     if value.is_safe() || find_control(&text).is_none() {

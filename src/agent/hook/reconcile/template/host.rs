@@ -16,7 +16,7 @@ const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is ol
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostVariable(Arc<Mutex<HostFacts>>);
 
-/// A host's name and address, either of which may be unknown.
+/// The data behind the `host` template variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostFacts {
     pub(crate) name: Option<String>,
@@ -26,7 +26,9 @@ pub(crate) struct HostFacts {
 }
 
 impl HostFacts {
-    /// Returns the `host` template variable. Reading an unknown field is an error, so that `default` cannot hide it.
+    /// Returns the `host` template variable. If the host's name or address is not known, reading
+    /// that field is an error rather than undefined, so that the `default` filter cannot hide the
+    /// problem.
     pub(crate) fn to_value(&self) -> Value {
         let failure = if self.failure.is_empty() {
             NO_ADDRESS
@@ -74,7 +76,7 @@ impl HostVariable {
         Ok(())
     }
 
-    /// Returns the daemon's last response.
+    /// Returns the host's name and address, as last fetched from the local daemon.
     pub(crate) fn facts(&self) -> HostFacts {
         self.lock().clone()
     }

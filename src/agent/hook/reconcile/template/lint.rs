@@ -8,8 +8,11 @@ use crate::util::user_file::excerpt;
 /// Filters that return a string when they are given a string.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
 
-/// Returns a note for each condition that tests an unconverted `get` result. The template must already have passed
-/// validation, whose nesting limit bounds the recursion here.
+/// Returns a note for each condition that tests the raw string from `get`, where even "false" is
+/// truthy.
+///
+/// The template must already be validated, because only the validation's nesting limit bounds the
+/// recursion here.
 pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut variables = BTreeSet::new();
@@ -44,7 +47,8 @@ pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     warnings
 }
 
-/// Returns the operands of `and`, `or` and `not` that are the text of a key.
+/// Returns the operands of a condition that are a key's raw string value, without a conversion such
+/// as `| bool`. Looks inside `and`, `or`, `not` and parentheses.
 fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<String> {
     let mut found = Vec::new();
     while !tokens.is_empty() {

@@ -5,10 +5,8 @@ use std::net::Ipv6Addr;
 /// A value that cannot be quoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotQuotable {
-    /// The value has a control character that the format cannot express.
     #[error("a value has the control character U+{:04X}, which cannot be quoted", u32::from(*.0))]
     Control(char),
-    /// nginx has no escape for `$`.
     #[error("a value has a $, which nginx cannot quote")]
     Dollar,
 }
@@ -67,7 +65,7 @@ pub(crate) fn quote_nginx(text: &str) -> Result<String, NotQuotable> {
 ///
 /// # Errors
 ///
-/// [`NotQuotable::Control`] for a control character, also for a line break.
+/// [`NotQuotable::Control`]: the text contains a line break or another control character.
 pub(crate) fn quote_haproxy(text: &str) -> Result<String, NotQuotable> {
     match text.chars().find(|letter| letter.is_control()) {
         Some(letter) => Err(NotQuotable::Control(letter)),
@@ -96,7 +94,8 @@ pub(crate) fn escape_html(text: &str) -> String {
         })
 }
 
-/// Escapes the characters in JSON that YAML refuses or reads as line breaks.
+/// Makes a JSON text safe to read as YAML, by escaping the characters that YAML rejects or treats
+/// as line breaks.
 pub(crate) fn escape_for_yaml(json: &str) -> String {
     let mut escaped = String::with_capacity(json.len());
     for letter in json.chars() {

@@ -14,10 +14,11 @@ use super::trace;
 use crate::agent::hook::reconcile::keys::pattern::Pattern;
 use crate::agent::hook::reconcile::keys::tree::{Tree, TreeNode};
 
-/// The number of scanned keys that cost one unit of fuel, which is MiniJinja's instruction budget.
+/// The number of scanned keys that count as one instruction against MiniJinja's instruction budget
+/// ("fuel").
 const KEYS_PER_FUEL: u64 = 4;
 
-/// Adds the functions that read `tree`.
+/// Registers the template functions that read keys from `tree`, such as `get`.
 pub(crate) fn add(engine: &mut Environment<'static>, tree: &Arc<Tree>) {
     let of = Arc::clone(tree);
     engine.add_function("get", move |key: &Value, default: Option<Value>| {

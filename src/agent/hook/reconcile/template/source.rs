@@ -5,16 +5,18 @@
 
 use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
-/// Maximum number of tokens in an expression, where each list item counts separately. It also limits open `elif`s.
+/// Maximum number of tokens in an expression. In a list, the limit applies to each item separately.
+/// This is also the maximum number of `elif`s in the `if` blocks that are open at one time.
 const CHAIN_MAX: usize = 2000;
 
 /// Maximum nesting depth of brackets and blocks. It matches MiniJinja's own limit.
 const DEPTH_MAX: usize = 150;
 
-/// Words that bind less tightly than `~`.
+/// The Jinja keywords that have lower precedence than the concatenation operator `~`.
 const KEYWORDS: [&str; 8] = ["and", "elif", "else", "if", "in", "not", "or", "recursive"];
 
-/// The error for a template that exceeds a complexity limit. Contains the line number.
+/// The error for a template that is too complex. The field is the line at which a limit was
+/// exceeded.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{0}: the template is too complex (at most {CHAIN_MAX} tokens in an expression, {CHAIN_MAX} elif, and {DEPTH_MAX} levels of nesting)"
@@ -54,7 +56,8 @@ pub(crate) fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
     tags
 }
 
-/// Returns the checks to insert, and calls `visit` with the start and end offsets of each tag's content.
+/// Scans a template, and returns the snippets that add runtime checks to it, with their offsets.
+/// Calls `visit` with the start and end offsets of each tag's content.
 fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, TooComplex> {
     let mut insertions = Insertions::new();
     let mut blocks = Blocks::default();
@@ -99,7 +102,7 @@ struct Blocks {
 }
 
 enum Block {
-    /// An `if`, with the number of `elif`s outside of it.
+    /// An `if` block. Holds the `elif` count of the enclosing blocks, which is restored at `endif`.
     If(usize),
     /// The body of a loop, with the offsets of its `break`s.
     For(Vec<usize>),
@@ -154,7 +157,8 @@ pub(crate) fn restore(text: &str) -> String {
         .replace(CHECKED, "")
 }
 
-/// Returns the keyword if `text` begins with a statement.
+/// Returns the keyword of the `{% ... %}` tag at the start of `text`, or an empty string if there
+/// is no such tag.
 fn statement(text: &str) -> &str {
     let inside = text.strip_prefix("{%").unwrap_or_default();
     token(inside.trim_start_matches(['-', '+']).trim_start())
@@ -196,7 +200,7 @@ fn token(text: &str) -> &str {
 struct Level {
     /// The number of tokens in the current comma-separated item.
     length: usize,
-    /// The number of tokens in the longest earlier item.
+    /// The number of tokens in the longest comma-separated item before the current one.
     longest: usize,
     /// Whether the current operand follows a `~`.
     is_concatenated: bool,
@@ -206,13 +210,14 @@ struct Level {
     subject: Option<(usize, usize)>,
 }
 
-/// Instruments the tag whose content starts at offset `at`. Returns its end offset, or `None` if the tag is too complex.
+/// Adds runtime checks for one template tag to `insertions`. The tag's content starts at offset
+/// `at`. Returns the tag's end offset, or `None` if the tag is too complex.
 fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Option<usize> {
     let mut level = Level::default();
     let mut outer = Vec::<Level>::new();
     let mut before = "";
     let mut follows_operand = false;
-    // The total number of tokens in the enclosing levels.
+    // Track the total number of tokens in the enclosing bracket levels (`outer`).
     let mut enclosing = 0;
 
     loop {

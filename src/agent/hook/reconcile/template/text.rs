@@ -7,7 +7,8 @@ use minijinja::{AutoEscape, Error, ErrorKind, Output, State};
 
 use crate::agent::hook::reconcile::keys::tree::TreeNode;
 
-/// Maximum nesting depth of a value that is converted to text. It exceeds the JSON parser's limit.
+/// The maximum nesting depth of a value that is converted to text. It exceeds the JSON parser's
+/// limit, so that any parsed JSON document can be printed.
 const DEPTH_MAX: usize = 150;
 
 /// Maximum size in bytes of a rendered file, and of any string that a template builds.
@@ -19,7 +20,7 @@ pub(crate) const CHECKED: &str = "__checked_";
 /// The name of the internal filter that checks each operand of the `~` operator.
 pub(crate) const OPERAND: &str = "__operand";
 
-/// Creates a template error with this message.
+/// Creates a MiniJinja error that fails the rendering with the message `reason`.
 pub(crate) fn invalid(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason.to_string())
 }
@@ -42,7 +43,6 @@ pub(crate) fn keywords(arguments: &[Value], names: &[&str]) -> Result<Kwargs, Er
     Ok(named.into_iter().collect())
 }
 
-/// Fails if `bytes` exceeds `TEXT_BYTES_MAX`.
 pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
     if bytes > TEXT_BYTES_MAX {
         return Err(invalid(format!(
@@ -53,7 +53,6 @@ pub(crate) fn check_size(bytes: usize) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fails if the nesting `depth` exceeds `DEPTH_MAX`.
 pub(crate) fn check_depth(depth: usize) -> Result<(), Error> {
     if depth > DEPTH_MAX {
         return Err(invalid("a value is nested too deeply"));
@@ -121,7 +120,8 @@ pub(crate) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> 
 
 /// Prints a value. Rejects line breaks and control characters, unless the value is marked as safe.
 pub(crate) fn print(out: &mut Output, state: &mut State, value: &Value) -> Result<(), Error> {
-    // Print nothing for the result of `x if false`. The engine has already rejected values that are really missing.
+    // Print nothing for the undefined result of an inline `if` without `else`, such as `x if
+    // false`. The engine has already rejected values that are undefined because they are missing.
     if value.is_undefined() {
         return Ok(());
     }

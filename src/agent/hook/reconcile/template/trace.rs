@@ -17,7 +17,8 @@ use super::text::{find_control, invalid};
 use crate::agent::hook::reconcile::keys::tree::{NotWatched, Tree, TreeNode};
 use crate::util::user_file::excerpt;
 
-/// The number of keys that an error names if the origin of its value is unknown.
+/// The maximum number of recently read keys that an error lists when it cannot tell which key the
+/// bad value came from.
 const KEYS_MAX: usize = 3;
 
 /// The minimum growth of `Trace::derived`, in bytes, between two sweeps that drop its unused strings.
@@ -37,7 +38,8 @@ struct Trace {
     reads: ByAddress<Read>,
     /// The strings computed from key values, by memory address. Holding each string keeps its address from being reused.
     derived: ByAddress<(Arc<str>, Origin)>,
-    /// The bytes that may be added to `derived` before its unused texts are dropped.
+    /// The number of bytes that may still be added to `derived` before its unreferenced strings are
+    /// freed.
     bytes_until_sweep: usize,
     /// The memory address of the most recently read value.
     latest: usize,
@@ -64,7 +66,8 @@ impl Hasher for AddressHasher {
     }
 
     fn finish(&self) -> u64 {
-        // Fold the high bits in, because the table uses the low bits, which are zero for aligned addresses.
+        // Mix the high bits into the low bits. The hash table picks buckets by the low bits, which
+        // are zero for aligned addresses.
         self.0 ^ (self.0 >> 32)
     }
 }
@@ -116,7 +119,7 @@ pub(crate) fn begin(template: &str) {
     });
 }
 
-/// Releases the values that a rendering has read.
+/// Clears this thread's trace after a rendering, to free the key values that the trace holds.
 pub(crate) fn end() {
     TRACE.take();
 }
@@ -126,7 +129,7 @@ pub(crate) fn count_reads() -> usize {
     TRACE.with_borrow(|trace| trace.reads.len())
 }
 
-/// Returns the value of a node, and records the read.
+/// Returns the value of a node. Records the read, so that a later template error can name the key.
 pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
     let value = node.value.as_ref()?;
     TRACE.with_borrow_mut(|trace| {
@@ -188,7 +191,8 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // Compare with the latest read by content, because a macro or a `set` block returns a safe copy at a new address.
+        // The lookup by memory address fails for the output of a macro or a `set` block, which is a
+        // copy marked as safe. Compare its content with the most recently read key instead.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -198,15 +202,17 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
     })
 }
 
-/// Records the origin of a string, and returns the string at a stable address. Other types are returned unchanged.
+/// Records where a string came from. Origins are looked up by address, so the caller must use the
+/// returned value. Values other than strings are returned unchanged.
 pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
         return value;
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Rebuild the value from the `Arc` unless it is marked safe. MiniJinja may otherwise store a
-    // short string inline, where it has no stable address.
+    // Rebuild the value from the `Arc`, because MiniJinja may store a short string inline, where it
+    // has no stable address. Keep a value that is marked safe, because rebuilding would drop the
+    // mark.
     if value.is_safe() {
         value
     } else {
@@ -214,8 +220,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     }
 }
 
-/// Marks the result of `| string` as intentional text.
-/// It marks a copy, so that other uses of the input are still type-checked.
+/// Marks the result of the `string` filter as intentionally a string, for the template's type
+/// checks. Returns a marked copy, so that other uses of `text` are still checked.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     let copy = match text.as_str() {
         Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
@@ -271,7 +277,8 @@ pub(crate) fn describe() -> Option<String> {
 /// Guesses which key `text` came from. Prefers the first value that contains `text`, literally or as JSON.
 /// Falls back to the first value that has a control character and occurs in `text`.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
-    /// The maximum number of values to search for, which bounds the work on a long text.
+    /// The maximum number of key values to search for in `text`, which bounds the work if `text` is
+    /// long.
     const PARTS_MAX: usize = 100;
 
     if text.is_empty() {
@@ -312,14 +319,16 @@ pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
 
         let shown = names.collect::<Vec<_>>().join("/");
         if shown == key {
-            // Forget the reads, so that the error names only this key.
+            // Nothing was redacted, so clear the list of keys that the template has read. The error
+            // then names only this key.
             trace.reads.clear();
         }
         shown
     })
 }
 
-/// Normalizes a key, or returns a template error with the redacted key if the hook does not watch it.
+/// Returns the normalized `key`, or a template error if the hook does not watch it. The error
+/// redacts the parts of the key that may be secret.
 pub(crate) fn check_watched(tree: &Tree, key: &str) -> Result<String, Error> {
     tree.watched(key).map_err(|mut error| {
         let (NotWatched::Outside(key, _) | NotWatched::Hidden(key, _)) = &mut error;

@@ -47,7 +47,8 @@ impl CauseContext {
 }
 
 impl Guard {
-    /// Reports why applying the current keys failed. Call it before a rollback adds its own lines to the systemd journal.
+    /// Reports why applying the current keys failed. Call this before a rollback, because the
+    /// report quotes the last lines of the systemd journal.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
         let (step, text) = error.explain(&self.attempt.output);
         self.report_failure(step, error.summary(), text).await
@@ -70,7 +71,8 @@ impl Guard {
         failure
     }
 
-    /// Reports the systemd journal if the cluster has seen a service go down after this host completed its turn.
+    /// Reports a failure, with lines from the systemd journal, if the cluster has seen a service go
+    /// down after this host completed its turn.
     pub(super) async fn report_lost_service(&mut self) {
         let news = self.machine.news();
         let is_lost = news.is_some_and(|news| news.has_lost_service == Some(true));
@@ -135,8 +137,9 @@ impl Guard {
         }
     }
 
-    /// Reads the systemd journal for the hook's `services`. Each entry names either a unit, or the
-    /// key of an announcer whose unit is then used.
+    /// Reads the systemd journal of the units in the hook's `services` setting. If the setting
+    /// lists an announced key instead of a unit, uses the unit associated with that key's
+    /// announcer.
     async fn read_journal(&self) -> String {
         let names = self
             .attempt

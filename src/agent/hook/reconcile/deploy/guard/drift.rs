@@ -15,8 +15,8 @@ impl Guard {
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 
-        // Skip the correction if there is no rendering. The hook may be on hold because its keys
-        // are missing, and must then leave manual changes alone.
+        // Do not correct the files' attributes if there is no rendering. The hook may be paused
+        // because its keys are missing, and must then leave manual changes alone.
         if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
             return;
         }
@@ -47,7 +47,8 @@ impl Guard {
         };
         self.drift = detector;
 
-        // Log only the external edits that `drift: report` preserves. Other files are logged when they are rewritten.
+        // Log only the external edits that `drift: report` preserves. Any other edit is logged when
+        // the hook overwrites it.
         for (dest, change) in &changes {
             let stays = self.attempt.plan.leaves_edits()
                 && matches!(change.deviation, Deviation::Content(_));

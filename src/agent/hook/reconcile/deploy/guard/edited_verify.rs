@@ -28,14 +28,16 @@ pub(super) struct EditedVerify {
 impl EditedVerify {
     /// Detects at startup whether `verify` was edited since it last passed. Returns `None` if it needs no test run.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        // Skip an unguarded hook, because it has no `verify`. Also skip a hook that is defined in a
-        // key, because it tests an edited `verify` during its turn.
+        // Skip a hook without `verify`, rollback or `rollout`, because it has nothing to test. Also
+        // skip a hook that is defined in a key, because it tests an edited `verify` during its
+        // turn.
         if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
         }
 
-        // Treat a missing digest as unedited, because releases before 0.4.0 recorded none and an upgrade must run nothing.
+        // Assume that `verify` is unedited if no digest is recorded. Releases older than 0.4.0
+        // recorded none, and an upgrade alone must not run `verify`.
         let present = digest_verify(plan);
         let is_edited = record
             .verified
@@ -64,12 +66,14 @@ impl Guard {
         Some(self.edited_verify.as_ref()?.due)
     }
 
-    /// Returns the reason why the edited `verify` fails with the last good files.
+    /// Returns the error of a `verify` command that was edited, and now fails although the last
+    /// good files are in place.
     pub(super) fn find_verify_failure(&self) -> Option<&String> {
         self.edited_verify.as_ref()?.failure.as_ref()
     }
 
-    /// Runs the edited `verify` once, without the command, and reports the result.
+    /// Tests an edited `verify` by running it once, and reports the result. Does not run the hook's
+    /// main command.
     pub(super) async fn try_edited_verify(&mut self) {
         self.update(|status| status.running_since = Some(status::now()));
         let outcome = self.run_verify().await;
@@ -87,7 +91,7 @@ impl Guard {
     }
 
     /// Runs an edited, still untested `verify` before a change is applied. If `verify` already
-    /// fails with the last good files, a later rollback skips it.
+    /// fails with the last good files, a later rollback does not run `verify`.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {
@@ -103,11 +107,13 @@ impl Guard {
         }
     }
 
-    /// Records that `verify` has passed.
+    /// Records in the state file that an edited `verify` command has passed. Does nothing if
+    /// `verify` was not edited.
     pub(super) async fn accept_verify(&mut self) {
         if self.edited_verify.take().is_some() {
             self.attempt.record.verified = Some(digest_verify(&self.attempt.plan));
-            // Ignore an error, because `verify` then only runs again at the next start.
+            // Ignore a failed save, because the only consequence is that `verify` runs again at the
+            // next start.
             let _ = self.attempt.save().await;
         }
     }
@@ -162,7 +168,7 @@ impl Guard {
     }
 }
 
-/// Returns the digest of `verify`, with the environment and the user that it runs with.
+/// Returns a digest that covers the `verify` command, its environment and its user.
 fn digest_verify(plan: &StatePlan) -> String {
     let Some(words) = &plan.hook.verify else {
         return NO_VERIFY.to_owned();

@@ -11,16 +11,18 @@ use crate::agent::services::list_reported;
 use crate::client::report::read_own_report;
 use crate::fleet::rollout::{Gap, QueueStatus};
 
-/// The timeout of an idle watch. It exceeds the 10 minutes after which a member responds anyway.
+/// The timeout of an idle hook's long poll. It is just above the 10 minutes after which a member
+/// ends the poll itself.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
 
 /// The interval for checking whether this host's services have changed since the hook last reported them.
 const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The minimum time from the start of a watch until its failure is reported, which prevents a busy retry loop.
+/// The minimum time from the start of a watch until its failure is handled. The delay prevents a
+/// busy retry loop.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The reason why a wait has ended.
+/// The event that ended a hook's wait for a change of its queue status.
 enum Wakeup {
     Due,
     News(Box<QueueStatus>),
@@ -28,7 +30,8 @@ enum Wakeup {
 }
 
 impl Guard {
-    /// Waits for the deadline or for a turn update, and passes an update to the state machine. Cancel safe.
+    /// Waits until the deadline `until`, or until this host's status in the rollout queue changes.
+    /// Passes any new status to the state machine. This is cancel-safe.
     pub(super) async fn wait_for_queue_status(&mut self, until: Option<Instant>) {
         let services = self.turn.reported_services.take();
         let wakeup = match services {
@@ -50,25 +53,29 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // Use the long watch only through a local daemon. Without a daemon, nothing ends the watch if the member fails.
+        // Replace the periodic reports with a long poll only if a local daemon forwards it. Without
+        // a daemon, nothing would end the poll if the member failed.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook may read only some of its keys, because each
-        // report makes the members check for unreadable keys.
+        // Keep sending periodic reports if the hook lacks permission to read some of its keys. Each
+        // report makes the members check whether that may hide keys from the hook.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
         has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
     }
 
-    /// Long-polls for a turn update. Members up to 0.3.0 end the poll after 30 s, so they still get periodic reports.
+    /// Long-polls until the hook's queue status changes or its next report is due. Members of
+    /// release 0.3.0 or older end the poll after 30 s, so the hook still reports to them
+    /// periodically.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {
             return Wakeup::Due;
         };
 
-        // Omit `proven`, a digest of key values, because it would appear in the URL and a proxy may log it.
+        // Omit `proven`, which is a digest of key values. The status is sent in the URL, which a
+        // proxy may log.
         let known = QueueStatus {
             proven: None,
             ..known.clone()

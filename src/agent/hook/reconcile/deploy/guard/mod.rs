@@ -35,7 +35,8 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The delay before reconsidering a turn request that was deferred because the rendering is stale.
+/// The time for which a turn request is postponed if the rendered files may be out of date, for
+/// example during a cluster outage.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
@@ -50,7 +51,9 @@ pub(crate) struct Guard {
     attempt: Attempt,
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<File>>>,
-    /// The metadata of the files after the hook's last change, so that its writes do not count as drift. `None` during a change.
+    /// The metadata of the files right after the hook last wrote them, so that the hook's own
+    /// writes are not mistaken for another program's edits. `None` while the hook is applying a
+    /// change.
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
     /// The hook's membership in its rollout; `None` without `rollout`.
     registration: Option<Registration>,
@@ -58,30 +61,34 @@ pub(crate) struct Guard {
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The number of the cluster's latest request to reread the hook file and keys. A new number
-    /// triggers a rendering.
+    /// The ID of the cluster's latest request that this host reread its hook file and keys. A new
+    /// ID makes the hook render its templates again.
     probe: watch::Sender<u64>,
-    /// Whether a file was missing at the start, and no command has run since.
+    /// Whether an output file was missing when the hook started, and the hook's command has not run
+    /// since.
     began_without_files: bool,
     /// Whether missing files were restored, and the hook's command has yet to run for them.
     owes_command: bool,
-    /// The latest rendering. `None` while the hook is on hold because a replaced cluster lacks its
-    /// keys.
+    /// The latest rendering. `None` while the hook is paused because the cluster was replaced, and
+    /// the new cluster lacks the hook's keys.
     prepared: Option<Prepared>,
     is_held: bool,
-    /// The files' metadata after the last successful command. It keeps the command's own edits from triggering a repair.
+    /// The files' metadata after the last successful command. Comparing against it keeps the hook
+    /// from reverting edits that its own command made.
     passed: Option<Passed>,
-    /// Whether the files may have changed since they were compared with the last good ones.
+    /// Whether the files on disk may have changed since they were last compared with the files kept
+    /// for a rollback.
     is_unchecked: bool,
     drift: DriftDetector,
     /// The status that was last reported.
     shown: Option<Status>,
-    /// The exit code, once a failure stops the hook.
+    /// The exit code, which is set when a failure stops the hook.
     code: Option<u8>,
 }
 
 struct Passed {
-    /// The digest of the rendering; none after a rollback.
+    /// The digest of the rendered output that was applied, or `None` if a rollback restored the
+    /// files.
     digest: Option<String>,
     signature: Signature,
 }
@@ -197,7 +204,8 @@ impl Guard {
                 self.show(matches!(action, Action::Send(_) | Action::Wait(_)));
             }
 
-            // When the hook is ending, begin nothing new, but still save and report what has happened.
+            // If the hook is shutting down, start no new work, but still save and report its
+            // progress.
             let is_ending = self.is_ending(&action);
             let may_be_stranded = self.has_interrupted_version();
             match action {
@@ -225,8 +233,8 @@ impl Guard {
         }
     }
 
-    /// Returns whether a restart interrupted a change, and there is no rendering with which to
-    /// finish it. Applies only to hooks that are defined in a key.
+    /// Returns whether a restart interrupted a change, and no rendered files are available to
+    /// finish that change. Always false unless the hook is defined in a key.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -240,7 +248,7 @@ impl Guard {
         self.has_interrupted_version() && self.notify.update(name, |status| status.is_suspended())
     }
 
-    /// Returns whether the hook ends instead of beginning this action.
+    /// Returns whether the hook should exit instead of starting `action`.
     fn is_ending(&self, action: &Action) -> bool {
         let stage = *self.attempt.stage.borrow();
         if self.code.is_some() || stage >= Stage::Stopping {
@@ -263,7 +271,8 @@ impl Guard {
     }
 
     /// Stores `latest` as the rendering to apply, unless the hook is on hold. If an identical
-    /// rendering was deferred by a halted rollout, `latest` stays deferred too.
+    /// rendering is already waiting for a rollout's halt to end, `latest` replaces it and keeps
+    /// waiting.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -287,7 +296,8 @@ impl Guard {
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
     }
 
-    /// Compares the latest rendering with the files on disk, and passes the result to the state machine.
+    /// Compares the latest rendering with the files on disk, and tells the hook's rollout state
+    /// machine the result.
     async fn observe(&mut self) {
         self.is_unchecked = true;
         if self.is_held {
@@ -366,8 +376,9 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // Report the journal from the first attempt onwards. On a retry, systemd may refuse to start the service at all,
-        // so the later lines would not show the cause.
+        // Set the start time of the reported journal lines only on the first attempt. On a retry,
+        // systemd may refuse to start the service at all, so the retry's lines would not show the
+        // cause.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }
@@ -486,7 +497,7 @@ impl Guard {
         self.code = Some(0);
     }
 
-    /// Prints and counts a failure. Returns its summary.
+    /// Prints `error`, records the failure in the hook's status, and returns the error's summary.
     fn fail(&self, error: &ApplyError) -> String {
         if self.attempt.plan.is_guarded() || self.code.is_some() {
             self.print(&error.to_string());

@@ -6,7 +6,8 @@ use crate::agent::rollout::{Outcome, Status};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
 
 impl Guard {
-    /// Publishes how far the hook has applied its keys. It is called between the state machine's actions.
+    /// Publishes the hook's progress in applying its keys, including any failure. Called between
+    /// two actions of the rollout state machine.
     pub(super) fn show_progress(&self) {
         let record = &self.attempt.record;
         let present = &self.turn.sources.digest;
@@ -54,7 +55,8 @@ impl Guard {
         });
     }
 
-    /// Reports the outcome of the attempt for `index` at once, because the next attempt may begin before the hook is up to date.
+    /// Reports the outcome of applying the keys at `index`. The report cannot wait until the hook
+    /// is up to date, because an attempt for newer keys may begin first.
     pub(super) fn end_attempt(&self, index: u64, outcome: &Outcome) {
         self.update_progress(|progress| match outcome {
             Outcome::Passed => {
@@ -94,7 +96,7 @@ impl Guard {
         }
     }
 
-    /// Returns the digest of the command and the checks, with the environment and the user that they run with.
+    /// Returns a digest of the hook's command, checks, environment and user.
     fn digest_commands(&self) -> String {
         let plan = &self.attempt.plan;
         let file_checks = plan.files.iter().filter_map(|file| file.check.as_ref());

@@ -6,7 +6,8 @@ use crate::agent::rollout::Status;
 use crate::fleet::rollout::Obstacle;
 
 impl Guard {
-    /// Restores files that are lost or changed while the hook cannot apply its keys.
+    /// Restores missing or externally edited output files while the hook is blocked from applying
+    /// its current keys.
     pub(super) async fn repair(&mut self) {
         if self.is_held {
             return self.replace_lost_files().await;
@@ -93,8 +94,11 @@ impl Guard {
         }
     }
 
-    /// Rolls back to the last good files if a file is missing while the hook is on hold, for
-    /// example in `/run` after a reboot. Does not wait for a rollout turn.
+    /// Rolls back to the last good files if any file is missing, such as a file in `/run` after a
+    /// reboot. Does not wait for a rollout turn.
+    ///
+    /// This runs while the hook is on hold, because its cluster was replaced by one that lacks the
+    /// hook's keys.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

@@ -24,17 +24,20 @@ use crate::client::Fault;
 use crate::fleet::report::StepFailure;
 use crate::fleet::rollout::{HookFacts, Obstacle, QueueStatus, Request, RolloutStep};
 
-/// The shorter timeout for urgent rollout requests, which delay a rollback while they are pending.
+/// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
+/// rollback waits for the response.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout of a watch for turn updates. It exceeds the 30 s after which a member responds anyway.
+/// The timeout of a long poll for this host's turn. It exceeds 30 s, after which a member responds
+/// even if nothing has changed.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The minimum interval between two watches that return no update.
+/// The minimum time between the starts of two long polls for turn updates, if the first returns no
+/// update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The default `healthy-for` period. It is skipped once any host has stayed healthy with identical
-/// files.
+/// The default `healthy-for` period. A host skips this wait if any host has already stayed healthy
+/// with identical files.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
 /// The time after which a service that was found down is probed again.
@@ -58,22 +61,24 @@ pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
     pub(super) liveness: ServiceLiveness,
     liveness_probed_at: Option<Instant>,
-    /// The services that were listed in the latest `Applied` step.
+    /// The services that the hook listed when it last reported `Applied` to the cluster.
     pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<StepFailure>,
     /// Whether `verify` was already failing before the last change. It is probed only if one of the
     /// host's services was down before the turn.
     was_failing: Option<bool>,
-    /// The rendering of the current keys, set aside while their rollout is halted. Only a newly
-    /// joined host sets this, when it applies the rollout's last good state instead.
+    /// The rendering of the current keys, kept for later because their rollout is halted. Set only
+    /// on a newly joined host, which applies the last good version of the keys in the meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether the rollout's last good state could not be read, or does not fit this version of the hook.
+    /// Whether the rollout's last good version of the keys could not be read, or contains a
+    /// different definition of this hook.
     pub(super) lacks_last_good: bool,
 }
 
 impl TurnContext {
-    /// Creates the context. Checks the sources at once, because the hook may report a failure before its first rendering.
+    /// Creates the context. Hashes the hook's settings and templates right away, because a failure
+    /// report includes that digest and may be sent before the first rendering.
     pub(super) fn new(plan: &StatePlan) -> Self {
         Self {
             sources: plan
@@ -152,7 +157,8 @@ impl Guard {
             }
         }
 
-        // Probe the service only before the first attempt, because that attempt may itself break the service.
+        // Check the service's earlier health only before the first attempt. On a retry, the first
+        // attempt may already have broken the service.
         if !self.attempt.record.is_command_pending {
             self.turn.was_failing = if terms.granted.is_degraded {
                 self.attempt.probe_service().await.map(|passes| !passes)
@@ -200,7 +206,8 @@ impl Guard {
             self.print(&format!("warning: {warning}"));
         }
 
-        // Show the warnings in `doctor` too, because a misspelt name leaves an announced service unprotected.
+        // Store the warnings for `etcdctl doctor` too. If a name in `services` is misspelt, the
+        // rollout does not know that this hook affects the intended service.
         if !announcers.is_empty() {
             self.update(|status| status.unknown_services = warnings);
         }
@@ -238,7 +245,8 @@ impl Guard {
                 .is_none_or(|at| at.elapsed() > LIVENESS_PROBE_INTERVAL)
     }
 
-    /// Probes whether the service is running. Skips the probe below cluster version 5, where a first run never needs a turn.
+    /// Probes whether the service is already running, to decide whether the hook's first run needs
+    /// a turn. Skips the probe below cluster version 5, where a first run never needs one.
     pub(super) async fn probe_liveness(&mut self) {
         let attempt = &self.attempt;
         let has_shared_queue = self.machine.news().is_some()
@@ -291,12 +299,14 @@ impl Guard {
         }
     }
 
-    /// Sends a rollout step to the cluster, after adding the details that the state machine does not know.
+    /// Sends a request for a turn, or a progress report, to the cluster. First adds details that
+    /// the state machine does not know, such as this host's announced services.
     pub(super) async fn take_step(&mut self, mut request: Request) {
         let facts = request.hook.get_or_insert_default();
         let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         match &request.step {
-            // List the services in the request, because this host's regular report reaches the members later.
+            // Include the announced services in the request, because this host's periodic status
+            // report may reach the members only after the request.
             RolloutStep::Ask { .. } => {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();
@@ -323,8 +333,8 @@ impl Guard {
                 };
             }
             RolloutStep::Applied { .. } => {
-                // Omit the services if the local daemon is still starting. There is no need to
-                // wait, because this step is sent again later.
+                // Omit the services if the local daemon is still starting. There is no need to wait
+                // for the daemon, because the hook repeats its `Applied` report later.
                 if let Some(services) = self.list_own_services().await {
                     facts.services = services;
                 }
@@ -344,9 +354,10 @@ impl Guard {
         }
     }
 
-    /// Adds the details of the last failure to a step.
+    /// Adds the details of the last failure to `facts`, which are sent with a rollout request.
     fn describe_failure(&self, facts: &mut HookFacts) {
-        // The details are only in memory, so a restarted hook sends none. The cluster then keeps the details that it has.
+        // The failure's details are kept only in memory, so a restarted hook sends none. The
+        // cluster then keeps the details that it received earlier.
         if let Some(failure) = &self.turn.failure {
             facts.failed_step.clone_from(&failure.step);
             facts.was_failing = self.turn.was_failing;
@@ -385,12 +396,14 @@ impl Guard {
         self.machine.responded(response, Instant::now());
     }
 
-    /// Switches a new host to the rollout's last good state, because the rollout of the current state is halted.
+    /// Makes a new host use the last version of the keys that rolled out successfully, because the
+    /// current version is halted.
     async fn fall_back(&mut self) {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
             self.prepared = Some(present);
-            // Pause before trying again, because the fallback state has been halted too.
+            // This host has already fallen back to the last good keys, and the halt blocks those
+            // too. Pause before trying the current keys again.
             tokio::time::sleep(WATCH_PAUSE).await;
             return self.observe().await;
         }
@@ -401,7 +414,8 @@ impl Guard {
         let Some(good) = good else {
             return;
         };
-        // Do not fall back without templates, because the command would read the halted keys itself.
+        // Skip the fallback for a hook without templates. Its command reads the keys itself, so it
+        // would still get the values that halted the rollout.
         if !plan.has_templates() || self.claims.get().is_none() {
             return;
         }
@@ -415,7 +429,8 @@ impl Guard {
             return;
         }
 
-        // Ignore an error here, because the rendering reports it.
+        // Ignore a failed lookup of the host's name and address, because `prepare` reports it when
+        // rendering.
         let _ = look_up_host(plan, &tree, client).await;
         let prepared = prepare(Arc::clone(plan), Arc::new(tree), Ok(())).await;
         if prepared.files.is_ok() && prepared.hold.is_none() {

@@ -44,20 +44,23 @@ pub(crate) struct Tree {
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
     /// In the sandbox process, the nodes that are fetched from the parent on demand. If set, lookups ignore `nodes`.
     remote: Option<Arc<RemoteNodes>>,
-    /// The v3 keys that are not clean paths, with their values.
+    /// The v3 keys that are hidden from templates because they are not valid paths, such as `a//b`,
+    /// with their values.
     omitted: OrdMap<Bytes, Bytes>,
     /// The number of keys in the watched v3 range, including keys that are not below the hook's key.
     pub(crate) range_keys: usize,
-    /// Whether the tree may lack keys that the user may not read.
+    /// Whether keys may be missing from the tree because the user lacks permission to read them.
     pub(crate) is_partial: bool,
     /// The part of the watched range that the hook's permissions cover.
     pub(crate) coverage: Coverage,
-    /// Whether the tree retains keys from an earlier listing that the user may no longer read.
+    /// Whether the user has lost read permission for some keys, which the tree therefore retains
+    /// from an earlier listing.
     has_kept_keys: bool,
     digest: OnceLock<String>,
 }
 
-/// A file or a directory; in v3, it may be both.
+/// A node of the key tree: a value or a directory. A v3 key can be both, because it can have a
+/// value and keys below it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TreeNode {
     pub(crate) key: Arc<str>,
@@ -69,7 +72,7 @@ pub(crate) struct TreeNode {
     /// Whether the node has a TTL or a lease, or was only retained from an earlier listing.
     is_transient: bool,
     is_relative: bool,
-    /// The value in Base64, shared by all uses in templates.
+    /// The Base64 encoding of the value, cached when a template first needs it.
     pub(crate) encoded: OnceLock<Arc<str>>,
 }
 
@@ -85,7 +88,6 @@ pub(crate) enum NotWatched {
 }
 
 impl Tree {
-    /// Creates a tree without keys.
     pub(crate) fn empty(root: &str, api: Api, index: u64) -> Self {
         Self {
             root: clean(root),
@@ -159,7 +161,7 @@ impl Tree {
         self.digest = OnceLock::new();
     }
 
-    /// Applies an event of a recursive watch on the key of the hook.
+    /// Updates the tree with one event from the hook's recursive v2 watch.
     pub(crate) fn apply(&mut self, event: &Event) {
         self.index = event.node.modified_index;
         self.digest = OnceLock::new();
@@ -249,7 +251,7 @@ impl Tree {
         self.nodes.values().any(|node| node.is_transient)
     }
 
-    /// Returns the keys of an earlier tree that this one lacks.
+    /// Returns the keys that exist in `earlier` but not in this tree.
     pub(crate) fn missing(&self, earlier: &Self) -> BTreeSet<String> {
         let is_key = |node: &TreeNode| self.api == Api::V2 || node.has_value();
         let nodes = earlier.nodes.values().filter(|node| is_key(node));
@@ -284,12 +286,14 @@ impl Tree {
                 .all(|node| *node.key == self.root && !node.has_value())
     }
 
-    /// Returns whether the tree is empty and its root directory was never created.
+    /// Returns whether the watched key does not exist, not even as an empty directory. An empty `/`
+    /// counts as missing too.
     pub(crate) fn is_missing(&self) -> bool {
         self.is_empty() && (self.nodes.is_empty() || self.root == "/")
     }
 
-    /// Returns the number of v3 keys that are hidden from templates because they are not clean paths.
+    /// Returns the number of v3 keys that templates cannot see because their names are not valid
+    /// paths, such as `/a//b` or `/a/../b`.
     pub(crate) fn count_omitted(&self) -> usize {
         self.omitted.len()
     }
@@ -322,7 +326,8 @@ impl Tree {
         }
     }
 
-    /// Sets or removes the value of a v3 key. A node exists while it has a value or children.
+    /// Sets the value of a v3 key, or removes it if `value` is `None`. Tree nodes that are left
+    /// without a value and without children are removed.
     fn write(
         &mut self,
         key: &[u8],
@@ -353,7 +358,9 @@ impl Tree {
             warnings.add(node.describe_binary());
         }
 
-        // Update the node and then its ancestors, until an ancestor's `is_dir` stays the same.
+        // Store or remove the node, and then update its ancestors, because a v3 key counts as a
+        // directory only while it has children. Stop at the first ancestor whose `is_dir` does not
+        // change.
         loop {
             let key = Arc::clone(&node.key);
             let exists = node.has_value() || node.is_dir;
@@ -463,14 +470,16 @@ impl Tree {
         View::to_state(&self.digest_nodes(TreeNode::has_value), self.digest())
     }
 
-    /// Returns how missing read permissions may make this tree differ from the store.
+    /// Returns the way in which this tree may be incomplete or stale because the hook lacks read
+    /// permissions, if any.
     pub(crate) fn find_gap(&self) -> Option<Gap> {
         if !self.parts.is_empty() {
             let gaps = self.parts.iter().filter_map(Self::find_gap);
             return gaps.max_by_key(|gap| *gap == Gap::Stale);
         }
 
-        // Treat a partly readable directory as stale, because its removal produces no event.
+        // Report a partly readable directory as possibly stale, because the hook would get no event
+        // if the directory were removed.
         let is_unfollowed = self.coverage == Coverage::Part
             && self.find(&self.root).is_some_and(|root| root.is_dir);
         if self.has_kept_keys || is_unfollowed {
@@ -536,7 +545,7 @@ fn value_of(node: &Node) -> Option<Arc<str>> {
     (!node.dir).then(|| node.value.as_deref().unwrap_or_default().into())
 }
 
-/// Returns a key with a leading slash, and without empty components.
+/// Normalizes `key` to have a leading slash and no empty components: `a//b/` becomes `/a/b`.
 pub(crate) fn clean(key: &str) -> String {
     let components: Vec<&str> = key.split('/').filter(|part| !part.is_empty()).collect();
     format!("/{}", components.join("/"))
@@ -548,7 +557,7 @@ pub(crate) fn is_within(key: &str, directory: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// Returns the number of components of a clean key.
+/// Returns the number of path components of a normalized key: 0 for `/`, and 2 for `/a/b`.
 fn depth(key: &str) -> usize {
     if key == "/" {
         0

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::{Tree, TreeNode, depth};
 use crate::agent::hook::subject::Api;
 
-/// The target size of a page's keys and values. Larger pages need fewer round trips, but transfer more unused nodes.
+/// The target size of the keys and values that the rendering process fetches in one page. Larger
+/// pages need fewer round trips, but transfer more unused keys.
 const PAGE_BYTES: usize = 32 << 10;
 
 /// The flags of an encoded node.
@@ -20,13 +21,13 @@ const IS_RELATIVE: u8 = 2;
 const HAS_VALUE: u8 = 4;
 const IS_TRANSIENT: u8 = 8;
 
-/// The nodes of a tree in their order, split into pages.
+/// A tree's nodes, in order, split into pages that the rendering process fetches on demand.
 pub(crate) struct Pages<'t> {
     tree: &'t Tree,
     pages: Vec<Vec<&'t TreeNode>>,
 }
 
-/// The index that tells the child process which page contains a key.
+/// A lookup table that tells the template rendering process which page of the tree contains a key.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PageIndex {
     roots: Vec<String>,
@@ -34,7 +35,8 @@ pub(crate) struct PageIndex {
     first_keys: Vec<String>,
 }
 
-/// The nodes of a tree in the child process.
+/// The nodes of a tree as the rendering process sees them. They are fetched from the parent process
+/// on demand, a page at a time.
 pub(super) struct RemoteNodes {
     pages: Vec<RemotePage>,
     fetch: Box<dyn Fn(usize) -> Vec<u8> + Send + Sync>,
@@ -48,7 +50,7 @@ struct RemotePage {
 }
 
 impl<'t> Pages<'t> {
-    /// Splits a tree without copying its keys or values.
+    /// Splits a tree into pages of about `PAGE_BYTES`, without copying its keys or values.
     pub(crate) fn split(tree: &'t Tree) -> Self {
         let mut pages = Vec::new();
         let mut page = Vec::new();

@@ -12,7 +12,7 @@ pub(super) type Function = fn(&mut Call) -> Result<Value, Error>;
 /// A table of filters or tests: each name with its implementation.
 pub(super) type Table = &'static [(&'static str, Function)];
 
-/// The operands of a [`Function`].
+/// The input and arguments of one call to a template filter or test.
 pub(super) struct Call<'a, 'template, 'engine> {
     pub(super) state: &'a mut State<'template, 'engine>,
     pub(super) name: &'a str,
@@ -86,7 +86,7 @@ impl<'a> Call<'a, '_, '_> {
         python::to_text(self.input)
     }
 
-    /// Returns the items of the input, which must all be defined.
+    /// Returns the items of the input. Fails if any item is undefined.
     pub(super) fn items(&self) -> Result<Vec<Value>, Error> {
         python::list_items(self.input)
     }
@@ -111,8 +111,8 @@ impl<'a> Call<'a, '_, '_> {
     }
 }
 
-/// Returns whether the "safe" flag of a string marks it as HTML markup, as in Jinja. In the other
-/// mode, the flag allows the string's line breaks to be printed.
+/// Returns whether a string's "safe" flag means HTML markup in this template, as it does in Jinja.
+/// If not, the flag means that the string's line breaks may be printed.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

@@ -40,7 +40,8 @@ pub(super) const COMMON_TESTS: Table = &[
     ("version_compare", version::compare),
 ];
 
-/// The Jinja tests that `syntax: ansible` replaces. Some differ only in failing for an undefined value.
+/// The tests that replace MiniJinja's built-in tests under `syntax: ansible`. Some replacements
+/// differ only in raising an error for an undefined value.
 #[rustfmt::skip]
 pub(super) const EXACT_TESTS: Table = &[
     ("boolean", |call| has_type(call, &["bool"])),

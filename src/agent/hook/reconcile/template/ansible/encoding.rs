@@ -11,7 +11,8 @@ use super::python::Date;
 use crate::agent::hook::reconcile::template::text::invalid;
 use crate::yaml::typed::{Typed, read_value};
 
-/// The filters that are available in both template syntaxes.
+/// The encoding and hashing filters that are available both in the default syntax and under
+/// `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("checksum", |call| hash_with(call, "sha1")),
     ("from_json", from_json),

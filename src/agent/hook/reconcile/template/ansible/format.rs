@@ -8,7 +8,7 @@ use minijinja::value::{Value, ValueKind};
 use super::python::{self, is_float, is_mapping, require_defined};
 use crate::agent::hook::reconcile::template::text::{check_size, invalid};
 
-/// Returns `template % arguments`.
+/// Formats `template` with `arguments`, as Python's `%` operator does.
 pub(super) fn with_percent(template: &str, arguments: &[Value]) -> Result<Value, Error> {
     let mut unused = arguments.iter();
     let mut out = String::new();
@@ -64,7 +64,7 @@ fn format_percent_field(flags: &str, conversion: &str, value: Value) -> Result<S
     )
 }
 
-/// Returns `template.format(arguments)`.
+/// Implements Python's `str.format`: replaces the `{}` fields in `template` with `arguments`.
 pub(super) fn with_braces(template: &str, arguments: &[Value]) -> Result<Value, Error> {
     let mut unused = arguments.iter().filter(|argument| !argument.is_kwargs());
     let mut out = String::new();

@@ -95,7 +95,7 @@ struct Emitter {
     /// The identities of the collections written so far, to detect a collection that occurs twice.
     written: BTreeSet<usize>,
     column: usize,
-    /// The indentation of one level.
+    /// The number of spaces per indentation level.
     step: usize,
     /// The column after which a line is folded.
     width: usize,
@@ -104,7 +104,7 @@ struct Emitter {
     is_sorted: bool,
     /// Whether the next word must be separated from the previous one.
     needs_space: bool,
-    /// Whether the line has only spaces and the dashes of lists so far.
+    /// Whether the current line contains only indentation and list dashes so far.
     is_in_margin: bool,
 }
 
@@ -343,7 +343,7 @@ fn is_printable(letter: char) -> bool {
     matches!(letter, ' '..='~' | '\u{a0}'..='\u{fffd}') && letter != '\u{feff}'
 }
 
-/// Returns a character as it appears in double quotes.
+/// Escapes a character for a double-quoted YAML string.
 fn escape(letter: char) -> String {
     if let Some(index) = "\0\x07\x08\t\n\x0b\x0c\r\x1b\"\\".find(letter) {
         return format!("\\{}", &"0abtnvfre\"\\"[index..=index]);

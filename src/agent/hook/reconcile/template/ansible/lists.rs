@@ -11,7 +11,7 @@ use super::numbers;
 use super::python::{self, is_list, iterate, list_items, require_defined, sort_pairs, to_tuple};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth, check_size};
 
-/// The filters that are available in both template syntaxes.
+/// The list filters that are available both with and without `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("difference", |call| {
         combine_sets(call, |left, right| left - right)
@@ -75,8 +75,9 @@ fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, 
     Ok(operation(&left, &right).into_iter().collect())
 }
 
-/// Deduplicates collections: returns an equal collection from `seen`, or else `item` itself. Sets
-/// need this, because MiniJinja hashes equal mappings differently if their key order differs.
+/// Returns the collection in `seen` that equals `item`, or `item` itself if there is none. Set
+/// operations need this deduplication, because MiniJinja hashes equal mappings differently if their
+/// key order differs.
 fn intern(item: Value, seen: &mut Vec<Value>) -> Value {
     if !python::is_collection(&item) {
         return item;
@@ -121,7 +122,7 @@ pub(super) fn flatten_items(
     Ok(items)
 }
 
-/// Returns the items of the input and of each positional argument.
+/// Returns one list of items for the filter's input, and one for each positional argument.
 fn list_operands(call: &Call) -> Result<Vec<Vec<Value>>, Error> {
     std::iter::once(call.input)
         .chain(call.positional())

@@ -52,7 +52,7 @@ fn combine(call: &mut Call) -> Result<Value, Error> {
         .try_rfold(last, |merged, earlier| merger.merge(earlier, &merged, 0))
 }
 
-/// The options of `combine`.
+/// The options of Ansible's `combine` filter, which merges mappings.
 struct Merger<'a> {
     is_recursive: bool,
     list_merge: &'a str,
@@ -148,7 +148,9 @@ fn sort(call: &mut Call) -> Result<Value, Error> {
     Ok(pairs.into_iter().map(|(_, pair)| pair).collect())
 }
 
-/// Sorts literal and parsed mappings by key, recursively, as Jinja's `tojson` and `pprint` do. The caller bounds the depth.
+/// Recursively sorts mappings by key, as Jinja's `tojson` and `pprint` do. Affects only mappings
+/// that are template literals or come from parsed documents. The caller must limit the nesting
+/// depth of `value`.
 pub(crate) fn sort_keys(value: &Value) -> Value {
     if has_written_order(value) {
         let mut pairs = list_pairs(value).unwrap_or_default();

@@ -9,7 +9,8 @@ use super::python::{self, is_collection, is_list, is_mapping, list_pairs, to_tup
 use super::{format, mutable};
 use crate::agent::hook::reconcile::template::text::check_size;
 
-/// Calls the method `call.name`.
+/// Dispatches a Python method call, such as `text.split()`, by the receiver's type and the method's
+/// name.
 pub(super) fn call(call: &mut Call) -> Result<Value, Error> {
     if let Some(text) = call.input.as_str() {
         return call_on_text(call, text);

@@ -1,10 +1,16 @@
-//! Ansible's filters and tests, and `syntax: ansible`. This module does no I/O.
+//! Ansible's filters and tests, and the support for `syntax: ansible`. This module does no I/O.
 //!
-//! With that syntax, a template renders exactly as in ansible-core 2.19, or fails. `source` applies the whitespace rules,
-//! `operators` adapts the bytecode, `output` prints values, and `python`, `mutable` and `methods` imitate Python.
+//! With `syntax: ansible`, a template renders exactly as in ansible-core 2.19, or fails. The
+//! submodules share that work:
 //!
-//! Each filter module has up to two tables. `COMMON` is available in both syntaxes. `EXACT` has Ansible-compatible
-//! replacements for filters of the default syntax, whose existing results must not change.
+//! - `source` applies the whitespace rules.
+//! - `operators` adapts the bytecode.
+//! - `output` prints values.
+//! - `python`, `mutable` and `methods` imitate Python.
+//!
+//! Each filter module has up to two tables. `COMMON` filters are available in all templates.
+//! `EXACT` filters replace the default implementations only under `syntax: ansible`, because the
+//! output of existing templates must not change.
 
 mod call;
 mod conditions;
@@ -128,7 +134,8 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
     }
 }
 
-/// Calls a function, whose input is the first operand, and applies Ansible's rules for undefined values.
+/// Calls `function`, after applying Ansible's rules for undefined operands. The first operand is
+/// the function's input, and the rest are its arguments.
 fn invoke(
     state: &mut State,
     name: &str,
@@ -145,8 +152,9 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // Propagate an undefined operand, so that `port | int | default(80)` works. Do so only in strict mode,
-            // because otherwise `if` would silently treat the undefined result as false.
+            // Return an undefined operand as the result, so that `port | int | default(80)` works.
+            // Do so only in strict mode. In other modes, `if` would silently treat the undefined
+            // result as false.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

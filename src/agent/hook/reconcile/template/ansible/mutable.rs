@@ -17,7 +17,8 @@ pub(super) type Pairs = IndexMap<Value, Value>;
 #[derive(Debug)]
 struct Mutable<T> {
     content: Mutex<T>,
-    /// Whether the collection is a template literal. Ansible copies literals passed to or from a call, and shares other values.
+    /// Whether the collection was written as a literal in the template. Ansible copies a literal
+    /// when a call receives or returns it, but passes other values by reference.
     is_literal: bool,
 }
 
@@ -100,7 +101,8 @@ pub(crate) fn to_mutable(value: &Value) -> Value {
     convert(value, false)
 }
 
-/// Converts the lists and mappings in a template literal to mutable collections that are copied when passed to a call.
+/// Converts the lists and mappings in a template literal to mutable collections. Marks them as
+/// literals, because Ansible copies a literal when it is passed to a call.
 pub(super) fn from_literal(value: &Value) -> Value {
     convert(value, true)
 }
@@ -162,7 +164,8 @@ pub(super) fn find_identity(value: &Value) -> Option<usize> {
         .map(|mapping| std::ptr::from_ref(mapping).addr()))
 }
 
-/// Returns whether a value is a mapping that keeps its insertion order, unlike an object such as an entry from `ls`.
+/// Returns whether a value is a mapping that keeps its insertion order. Other map-like objects,
+/// such as the entries that `ls()` returns, do not count.
 pub(super) fn has_written_order(value: &Value) -> bool {
     value.downcast_object_ref::<Pairs>().is_some()
         || value.downcast_object_ref::<Mapping>().is_some()

@@ -1,4 +1,5 @@
-//! Stricter variants of some Ansible filters for the default syntax, in which most values are strings read from keys.
+//! Stricter variants of some Ansible filters, for templates without `syntax: ansible`. In those
+//! templates, most values are strings read from keys.
 
 use minijinja::value::{Rest, Value, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
@@ -8,10 +9,12 @@ use super::strings::quote_for_shell;
 use super::{regex, yaml};
 use crate::agent::hook::reconcile::template::text::{as_text, check_complete, invalid};
 
-/// A filter, which gets its input and its other arguments.
+/// A template filter. Its parameters are the engine's state, the piped input, and the remaining
+/// arguments.
 type Filter = fn(&mut State, &Value, &[Value]) -> Result<Value, Error>;
 
-/// Registers the default syntax's `bool`, `quote`, `regex_replace`, and JSON and YAML encoders.
+/// Registers `bool`, `quote`, `regex_replace` and the JSON and YAML filters for templates without
+/// `syntax: ansible`.
 pub(super) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("bool", to_bool);
     engine.add_filter("quote", quote);

@@ -134,7 +134,7 @@ fn round(call: &mut Call) -> Result<Value, Error> {
     }
 }
 
-/// Returns `left % right`, which has the sign of `right`.
+/// Returns `left % right` as in Python, where the result has the sign of `right`.
 pub(super) fn remainder(left: &Value, right: &Value) -> Result<Value, Error> {
     let dividend = to_float(left)?;
     let divisor = to_float(right)?;

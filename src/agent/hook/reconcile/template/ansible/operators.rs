@@ -11,7 +11,7 @@ use super::{format, numbers, output, unsupported};
 use crate::agent::hook::reconcile::template::quote::escape_html;
 use crate::agent::hook::reconcile::template::text::{OPERAND, check_defined, invalid};
 
-/// The slot of a filter whose lookup MiniJinja does not cache.
+/// The cache slot number that tells MiniJinja not to cache a filter lookup.
 const UNCACHED: u8 = u8::MAX;
 
 /// Python's dict methods, which shadow a key of the same name in `mapping.name`.
@@ -43,7 +43,8 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts calls to.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Disable the default syntax's check of `~` operands. In `a * b ~ c` it would convert `b`, which must stay a number.
+    // Replace the filter that checks the operands of `~` with a no-op. In `a * b ~ c`, that filter
+    // would convert `b` to a string, although the multiplication needs a number.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -66,7 +67,7 @@ pub(super) fn add(engine: &mut Environment<'static>) {
     engine.add_filter("__return", output::end_call);
 }
 
-/// Returns the instructions that replace an instruction in Ansible's syntax.
+/// Translates one MiniJinja instruction into a sequence that behaves as in Ansible.
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "most instructions already behave as in Ansible"
@@ -87,7 +88,8 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
         }
         I::PushLoop(_) => vec![step("__iterable", 1), instruction],
 
-        // Put the checked operands back on the stack. The filters return them reversed, because `UnpackList` reverses them.
+        // Check the operands with a filter, which returns them as a list, and unpack that list onto
+        // the stack. `UnpackList` reverses the order, so the filter returns the operands reversed.
         I::Add => vec![
             step("__summands", 2),
             I::UnpackList(2),
@@ -141,8 +143,8 @@ struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Prepares a call's arguments, and returns them reversed for `UnpackList`. `operands` holds the
-/// arguments followed by the callee.
+/// Converts a call's arguments to follow Jinja's semantics, and returns them in reverse order for
+/// MiniJinja's `UnpackList` instruction. `operands` holds the arguments followed by the callee.
 fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut arguments = operands.into_values();
     let is_macro = arguments
@@ -209,8 +211,11 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Checks the operands of `+`, and returns them reversed for `UnpackList`. Jinja HTML-escapes a plain string that is added
-/// to markup. That is not supported, so this fails if the escaping would change the string.
+/// Checks the operands of `+`, and returns them in reverse order for MiniJinja's `UnpackList`
+/// instruction.
+///
+/// Jinja HTML-escapes a plain string that is added to a string marked as safe. This engine does
+/// not, so it fails if the escaping would change the string.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {
@@ -243,7 +248,8 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 }
 
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
-    // Compare by Python's rules, because MiniJinja orders booleans differently. The operator then compares the result with 0.
+    // Compare by Python's rules, because MiniJinja orders booleans differently. Return the ordering
+    // (-1, 0 or 1) and 0 as the new operands of the template's operator.
     let order = python::compare(&left, &right)?;
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }

@@ -20,7 +20,8 @@ enum Printed {
     Text,
 }
 
-/// The print state of the rendered file and of the open macros and blocks.
+/// A summary of what has been printed so far, for the rendered file and for each active macro or
+/// block.
 #[derive(Default)]
 struct Outputs {
     file: Printed,
@@ -58,7 +59,8 @@ fn count_final_newlines(text: &str) -> usize {
     text.len() - text.trim_end_matches('\n').len()
 }
 
-/// Records a printed value, and returns its text.
+/// Converts `value` to text for output. Also records whether the output so far is a single
+/// non-string value, because Ansible preserves the type of such a result.
 pub(super) fn print(state: &mut State, value: Value) -> Result<Value, Error> {
     check_defined(state, &value)?;
     if value.is_none() || is_omitted(&value) {
@@ -80,7 +82,7 @@ pub(super) fn print(state: &mut State, value: Value) -> Result<Value, Error> {
     python::to_text(&finalize(value, 0)?).map(Value::from)
 }
 
-/// Turns tuples into lists, and drops the items that are `omit`.
+/// Turns tuples into lists, and drops the items whose value is Ansible's `omit` placeholder.
 fn finalize(value: Value, depth: usize) -> Result<Value, Error> {
     check_depth(depth)?;
     if value.kind() == ValueKind::Seq {
@@ -107,7 +109,9 @@ pub(super) fn begin_capture(state: &mut State) {
         .push(Printed::Nothing);
 }
 
-/// Ends a captured block. Returns null if it printed nothing, its only value if that is not a string, and otherwise `text`.
+/// Ends the capture of a block's output, and returns the block's result. The result is null if
+/// nothing was printed, and the value itself if exactly one non-string value was printed. In all
+/// other cases it is `text`.
 pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     match state
         .get_or_insert_extension_with(Outputs::default)
@@ -120,7 +124,8 @@ pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     }
 }
 
-/// Ends the capture around a call. Returns the captured value for a macro, and `result` for any other function.
+/// Stops capturing the output of a template's call to `callee`. For a macro, returns the value that
+/// the macro printed. For any other function, returns `result` unchanged.
 pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
     let captured = end_capture(state, result.clone());
     if is_macro(&callee) { captured } else { result }

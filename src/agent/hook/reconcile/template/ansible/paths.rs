@@ -7,7 +7,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::call::{Call, Table};
 use super::python;
 
-/// The filters that are available in both template syntaxes.
+/// The path and URL filters that are available both in the default syntax and under `syntax:
+/// ansible`.
 pub(super) const COMMON: Table = &[
     ("path_join", join),
     ("splitext", split_extension),

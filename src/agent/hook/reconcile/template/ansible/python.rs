@@ -42,7 +42,8 @@ pub(super) fn is_date(value: &Value) -> bool {
     value.downcast_object_ref::<Date>().is_some()
 }
 
-/// Returns whether a value is a date or `omit`. Both are data, although MiniJinja gives them the same kind as functions.
+/// Returns whether a value is a date or Ansible's `omit` placeholder. Both are data, but their
+/// MiniJinja `ValueKind` does not distinguish them from functions.
 pub(crate) fn is_plain_data(value: &Value) -> bool {
     is_date(value) || is_omitted(value)
 }
@@ -128,7 +129,7 @@ pub(super) fn iterate(value: &Value) -> Result<impl Iterator<Item = Value> + use
     value.try_iter()
 }
 
-/// Collects the items of [`iterate`], which must all be defined.
+/// Collects the items that `iterate` yields. Fails if any item is undefined.
 pub(super) fn list_items(value: &Value) -> Result<Vec<Value>, Error> {
     iterate(value)?.map(require_defined).collect()
 }
@@ -143,7 +144,7 @@ pub(super) fn list_pairs(value: &Value) -> Result<Vec<(Value, Value)>, Error> {
         .collect()
 }
 
-/// Returns `item in container`.
+/// Evaluates Python's `item in container`. For a string, this is a substring search.
 pub(super) fn contains(container: &Value, item: &Value) -> Result<bool, Error> {
     match (container.as_str(), item.as_str()) {
         (Some(text), Some(part)) => Ok(text.contains(part)),
@@ -179,7 +180,8 @@ pub(super) fn compare(left: &Value, right: &Value) -> Result<Ordering, Error> {
 
 /// Sorts pairs stably by their first element. Fails if Python could not sort them the same way.
 pub(super) fn sort_pairs(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<(), Error> {
-    // Sorting needs a total order, so use MiniJinja's, and then check that Python agrees.
+    // Sort by MiniJinja's ordering, because sorting needs a total order and Python's comparison can
+    // fail. Then check that Python's comparison agrees with the result.
     let direct = |order: Ordering| if is_reversed { order.reverse() } else { order };
     pairs.sort_by(|(left, _), (right, _)| direct(left.cmp(right)));
 
@@ -193,7 +195,7 @@ pub(super) fn sort_pairs(pairs: &mut [(Value, Value)], is_reversed: bool) -> Res
     Ok(())
 }
 
-/// Returns `str(value)`.
+/// Converts a value to text as Python's `str()` does.
 pub(super) fn to_text(value: &Value) -> Result<String, Error> {
     if value.as_str().is_some()
         || is_date(value)
@@ -204,7 +206,7 @@ pub(super) fn to_text(value: &Value) -> Result<String, Error> {
     to_literal(value)
 }
 
-/// Returns `repr(value)`.
+/// Formats `value` as Python's `repr()` does.
 pub(super) fn to_literal(value: &Value) -> Result<String, Error> {
     let mut out = String::new();
     write_literal(&mut out, value, 0)?;
@@ -292,6 +294,7 @@ fn is_visible(letter: char) -> bool {
         return !letter.is_control();
     }
 
-    // Use `escape_debug`, which escapes the same characters as Python. The space keeps it from escaping a leading combining mark.
+    // Test whether `escape_debug` keeps the character, because it escapes the same characters as
+    // Python. Prepend a space, because it always escapes a combining mark at the start of a string.
     format!(" {letter}").escape_debug().count() == 2
 }

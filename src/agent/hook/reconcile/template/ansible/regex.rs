@@ -161,8 +161,8 @@ impl<'a> Matches<'a> {
     }
 
     fn find_next(&mut self, state: &mut State) -> Result<Option<Match<'a>>, Error> {
-        // After an empty match, add `(?!\G)` so that the search advances. Do not add it otherwise:
-        // Python, unlike Rust, allows an empty match right after a non-empty match.
+        // Add `(?!\G)` only after an empty match, so that the search advances. After a non-empty
+        // match, Python allows an empty match at the same position, unlike Rust.
         let regex = if self.was_empty {
             compile(state, &format!(r"(?:{})(?!\G)", self.pattern))?
         } else {
@@ -289,8 +289,9 @@ fn escape(call: &mut Call) -> Result<Value, Error> {
     Ok(out.into())
 }
 
-/// Converts a pattern or replacement to a string. Rejects the control characters that indicate a missing backslash:
-/// `'\1'` is a group reference in a playbook, but an octal escape in a template.
+/// Converts a pattern or replacement to a string. Rejects the control characters `\x01` to `\x08`,
+/// because they indicate a missing backslash. For example, `'\1'` is a group reference in an
+/// Ansible playbook, but an octal escape in a template.
 fn to_argument(state: &mut State, value: &Value) -> Result<String, Error> {
     let text = as_text(state, value)?.to_string();
     if text.contains(|letter| ('\x01'..='\x08').contains(&letter)) {
@@ -321,7 +322,8 @@ fn compile(state: &mut State, pattern: &str) -> Result<Arc<Regex>, Error> {
     ))
 }
 
-/// Translates a Python pattern to Rust's syntax. In Python, `$` also matches before a final newline, and classes do not nest.
+/// Translates a Python regular expression to Rust's syntax. In Python, `$` also matches before a
+/// final newline, and character classes do not nest.
 fn translate(pattern: &str, has_final_newline: bool) -> String {
     let mut out = String::new();
     let mut is_in_class = false;

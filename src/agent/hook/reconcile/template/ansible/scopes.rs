@@ -56,7 +56,8 @@ impl Scopes {
                 }
             }
 
-            // Insert a dummy read, because a MiniJinja macro captures an outer variable only if it is read before it is assigned.
+            // Insert a dummy read of the variable. A MiniJinja macro captures an outer variable
+            // only if the macro reads the variable before assigning to it.
             ["set", name, "=", value @ ..] if value.contains(name) => {
                 correction.before = format!("{{% if false %}}{{{{ {name} }}}}{{% endif %}}");
             }

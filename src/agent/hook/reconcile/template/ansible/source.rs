@@ -25,7 +25,6 @@ pub(crate) struct Source {
     pub(crate) warnings: Vec<Problem>,
 }
 
-/// An error or a warning at a line of a template.
 pub(crate) struct Problem {
     pub(crate) line: usize,
     pub(crate) message: String,
@@ -266,7 +265,8 @@ impl<'s> Writer<'s> {
     }
 }
 
-/// Returns the white space after `{% raw %}` that MiniJinja has trimmed and Jinja keeps. `data` is a part of `body`.
+/// Returns the white space that MiniJinja has trimmed after `{% raw %}`, but that Python's Jinja
+/// would keep. `data` must be a subslice of `body`.
 fn find_lost_space<'s>(body: &'s str, data: &str, syntax: &SyntaxConfig) -> Option<&'s str> {
     let (open, close) = syntax.block_delimiters();
     let start = data.as_ptr().addr().checked_sub(body.as_ptr().addr())?;
@@ -293,7 +293,8 @@ fn find_lost_space<'s>(body: &'s str, data: &str, syntax: &SyntaxConfig) -> Opti
     }
 }
 
-/// Rewrites the escapes of a string literal that MiniJinja reads differently from Python.
+/// Rewrites the escape sequences in `literal` that mean something different to MiniJinja than to
+/// Python.
 fn convert_escapes(literal: &str) -> String {
     let mut out = String::new();
     let mut letters = literal.chars();

@@ -103,7 +103,8 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Allow only the line breaks that this filter adds. A line break in an operand could end the comment early.
+    // Permit line breaks in the result only if this filter added all of them. A line break in the
+    // input or in an argument could end the comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

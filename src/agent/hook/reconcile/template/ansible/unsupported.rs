@@ -13,8 +13,9 @@ const SPECIAL_VARIABLES: &[&str] = &[
     "template_mtime", "template_path", "template_run_date", "template_uid", "vars",
 ];
 
-/// The prefixes that mark an `ansible_*` variable as a user setting instead of a fact. Such a variable may be missing
-/// from `vars`, because it is usually undefined or empty in Ansible too.
+/// The prefixes after `ansible_` that mark a variable as a user setting, rather than a fact that
+/// Ansible gathers. `vars` need not define these variables, because they are usually undefined or
+/// empty in Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 
@@ -26,7 +27,8 @@ pub(super) fn is_fact(name: &str) -> bool {
     }
 }
 
-/// Fails if an Ansible fact is not set in `vars`, because `default` and `is defined` would silently differ from Ansible.
+/// Fails if a template uses an Ansible fact that is not set in `vars`. Leaving the fact undefined
+/// would make `default` and `is defined` silently give other results than in Ansible.
 pub(super) fn require_fact(value: Value, name: &str) -> Result<Value, Error> {
     if value.is_undefined() {
         return Err(invalid(format!(

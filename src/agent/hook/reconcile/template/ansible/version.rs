@@ -41,7 +41,7 @@ pub(super) fn compare(call: &mut Call) -> Result<Value, Error> {
     satisfies(order, operator.text_or("eq")?).map(Value::from)
 }
 
-/// Returns whether an order satisfies a comparison operator.
+/// Returns whether the comparison result `order` satisfies `operator`, such as `<=` or `ge`.
 pub(super) fn satisfies(order: Ordering, operator: &str) -> Result<bool, Error> {
     match operator {
         "==" | "=" | "eq" => Ok(order.is_eq()),

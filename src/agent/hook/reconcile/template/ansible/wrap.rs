@@ -29,7 +29,7 @@ struct Wrapper {
     breaks_on_hyphens: bool,
 }
 
-/// Wraps each line of the input.
+/// Implements the `wordwrap` filter, which wraps each input line separately.
 pub(super) fn wrap(call: &mut Call) -> Result<Value, Error> {
     let [width, long_words, newline, hyphens] = call.bind([
         "width",

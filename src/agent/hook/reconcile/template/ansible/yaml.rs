@@ -1,6 +1,8 @@
-//! `to_yaml` for the default syntax. It follows PyYAML's layout, but never folds a string across lines.
+//! The `to_yaml` filter for templates without `syntax: ansible`. It follows PyYAML's layout, but
+//! never folds a string across lines.
 //!
-//! `serde_yaml` has neither flow style nor indentation, and writes for YAML 1.2 only.
+//! `serde_yaml` is not used, because it has no options for flow style or indentation, and writes
+//! only YAML 1.2.
 
 use minijinja::Error;
 use minijinja::value::Value;
@@ -73,7 +75,8 @@ impl Writer {
             .any(|(_, item)| self.flow.is_some() || is_collection(item)))
     }
 
-    /// Writes a value and ends its last line. Its first line is already indented to `column`.
+    /// Writes a value, followed by a newline. The caller must already have indented the first line
+    /// to `column`.
     fn write(&mut self, value: &Value, column: usize) -> Result<(), Error> {
         if !self.is_block(value)? {
             self.write_inline(value, false)?;

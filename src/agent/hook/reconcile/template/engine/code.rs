@@ -8,7 +8,8 @@ use minijinja::value::Value;
 use super::super::filters::CHECKED;
 use super::rules::{list_items, means_false};
 
-/// The instructions of a template or of one of its blocks. `pc` is the index of an instruction.
+/// The bytecode of a template or of one of its blocks. Methods identify an instruction by its
+/// index, `pc`.
 #[derive(Clone, Copy)]
 pub(super) struct Code<'c, 's>(pub(super) &'c Instructions<'s>);
 
@@ -63,7 +64,8 @@ impl<'c, 's> Code<'c, 's> {
         self.constant(self.find_operand(pc, index)?)?.as_str()
     }
 
-    /// Returns how many values an expression instruction pops to push its result, or `None` for other instructions.
+    /// Returns the number of stack operands that the instruction at `pc` consumes, or `None` if it
+    /// does not compute an expression.
     pub(super) fn count_operands(self, pc: u32) -> Option<usize> {
         use Instruction as I;
 
@@ -161,7 +163,8 @@ impl<'c, 's> Code<'c, 's> {
         Some(pc + offset + 1)
     }
 
-    /// Returns the variable and the fields that an instruction has read, such as `tls` and `.enabled`.
+    /// Returns the variable and the field path that the instruction at `pc` reads. For
+    /// `tls.enabled`, these are `tls` and `.enabled`.
     pub(super) fn find_path(self, pc: u32) -> Option<(&'s str, String)> {
         let field = match self.0.get(pc)? {
             Instruction::Lookup(name) => return Some((name, String::new())),
@@ -194,7 +197,8 @@ impl<'c, 's> Code<'c, 's> {
                     names.assigned.insert(name);
                     names.add_copy(Some(name), self.variable(pc.saturating_sub(1)));
                 }
-                // Remember the macro's parameter names (its last operand), to match them with the arguments of later calls.
+                // Remember the macro's parameter names, to match them with the arguments of later
+                // calls. The previous instruction loads them as a constant.
                 Instruction::BuildMacro(name, ..) => {
                     macros.extend(self.constant(pc - 1).map(|list| (name, list)))
                 }
@@ -220,7 +224,7 @@ impl<'c, 's> Code<'c, 's> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TruthTest {
     Condition,
-    /// `value or other` outside of a condition, which selects a default value.
+    /// `value or other` used to supply a default value, rather than as a condition.
     Fallback,
     /// `value and value | bool`, where the first operand only guards against a missing key.
     Presence,
@@ -241,8 +245,8 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Returns the free variables whose values can reach `name` through assignments. A variable is free if the template
-    /// never assigns it, so the result may include `name` itself.
+    /// Returns the free variables (those that the template never assigns) from which `name` may get
+    /// its value through assignments. If `name` is free, it is included too.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

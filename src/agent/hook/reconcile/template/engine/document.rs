@@ -10,7 +10,8 @@ use super::findings::MappingSource;
 use super::order;
 use super::rules::{is_list, list_items};
 
-/// A builder of template values for one parsed document. The parsers' depth limits bound its recursion.
+/// A converter from a parsed document to template values. It needs no recursion limit, because the
+/// parsers already limit the nesting depth.
 pub(super) struct DocumentBuilder {
     pub(super) origin: Origin,
     /// The line of the template that parses the document.

@@ -16,7 +16,7 @@ use crate::agent::hook::reconcile::keys::tree::Tree;
 /// The template functions that read keys or environment variables.
 const READERS: [&str; 7] = ["confd_resource", "env", "get", "glob", "ls", "node", "tree"];
 
-/// The functions added to Jinja besides [`READERS`].
+/// The other template functions that oxetcd adds to Jinja, besides those in [`READERS`].
 const HELPERS: [&str; 4] = ["debug", "exists", "fail", "json"];
 
 /// Builds the environment for templates that read `tree` and these environment variables.
@@ -63,7 +63,8 @@ pub(super) fn adapt(engine: &mut Environment<'_>, input: &Input<'_>, names: &Nam
         engine.set_undefined_behavior(UndefinedBehavior::Strict);
     }
 
-    // Remove the functions that the template never calls, so that `debug | default(false)` refers to a variable.
+    // Remove the built-in functions that the template never calls, so that their names are free for
+    // variables. `debug | default(false)` would otherwise find the function `debug`.
     if input.options.is_strict || input.options.is_ansible || !input.vars.is_empty() {
         for name in READERS.into_iter().chain(HELPERS) {
             if !names.called.contains(name) {

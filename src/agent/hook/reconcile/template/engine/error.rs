@@ -18,7 +18,8 @@ pub(crate) struct RenderError {
     pub(crate) line: Option<usize>,
     /// The message that the template has passed to `fail`, shortened for a status line.
     pub(crate) fail_message: Option<String>,
-    /// Whether the cause is a type mistake or an unsupported value in `vars`.
+    /// Whether the cause is a type error, such as text used as a number, or an unsupported value in
+    /// `vars`.
     pub(crate) is_type_mistake: bool,
     /// Whether the rendering has reached an unknown filter, test or function.
     pub(crate) is_unknown_name: bool,
@@ -104,7 +105,8 @@ fn describe(source: &str, error: &Error) -> String {
         .and_then(|range| find_tag(source, range.start));
     let reason = match (error.kind(), error.detail()) {
         (ErrorKind::InvalidOperation, Some(detail)) => trace::remove_operands(detail).to_owned(),
-        // Omit the argument's name, because with `**` it may come from a secret value.
+        // Omit the unexpected argument's name if the template may use `**mapping`, because the name
+        // could then come from a secret value.
         (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
         (ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
         (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
@@ -136,7 +138,8 @@ fn describe(source: &str, error: &Error) -> String {
         error.kind(),
         ErrorKind::InvalidOperation | ErrorKind::CannotUnpack | ErrorKind::UndefinedError
     );
-    // Do not append the key if the quoted tag already shows it in a `get(...)` call.
+    // Do not append the key's name if the error message already quotes a template tag with a
+    // `get(...)` call, which shows the key.
     let is_named =
         error.kind() == ErrorKind::UndefinedError && tag.is_some_and(|tag| tag.contains("get("));
     match trace::describe() {

@@ -12,7 +12,6 @@ use minijinja::{Error, ErrorKind};
 
 use super::super::trace;
 
-/// Maximum number of warnings of one template.
 pub(super) const WARNINGS_MAX: usize = 20;
 
 thread_local! {
@@ -69,7 +68,8 @@ pub(super) enum Mistake {
 }
 
 impl Mistake {
-    /// Returns the error that ends a rendering because of `value`.
+    /// Converts this mistake to a template error that says where `value` came from, if that is
+    /// known.
     pub(super) fn to_error(&self, value: &Value) -> Error {
         explained(self.describe(value))
     }
@@ -119,12 +119,13 @@ pub(super) struct MappingSource {
     pub(super) key: Option<Arc<str>>,
 }
 
-/// Returns the findings of this thread, and clears them.
+/// Returns and clears the type mistakes and other findings that rendering has collected on this
+/// thread.
 pub(super) fn take() -> Findings {
     FINDINGS.take()
 }
 
-/// Calls `change` with mutable access to the current rendering's thread-local findings.
+/// Calls `change` on the thread-local warnings and statistics of the current rendering.
 pub(super) fn update<T>(change: impl FnOnce(&mut Findings) -> T) -> T {
     FINDINGS.with_borrow_mut(change)
 }

@@ -12,15 +12,16 @@ use super::rules::{is_list, list_items};
 /// Maximum depth to which values are searched for line breaks.
 const DEPTH_MAX: usize = 150;
 
-/// Filters and methods that only copy text or add their own line breaks (`""` stands for operators). Others, such as
-/// `b64decode`, can turn a key's value into a line break.
+/// The filters and methods that cannot turn their input into new line breaks, as `b64decode` can.
+/// They only copy text or insert line breaks of their own. `""` stands for the operators.
 #[rustfmt::skip]
 const COPYING: &[&str] = &[
     "", "capitalize", "center", "comment", "indent", "join", "lower", "lstrip", "quote", "replace", "rstrip", "split",
     "string", "strip", "title", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "trim", "truncate", "upper", "wordwrap",
 ];
 
-/// Marks a string's line breaks as safe to print. Recurses into lists and mappings.
+/// Marks a string as safe, so that a template may print it even if it contains line breaks.
+/// Recurses into lists and mappings.
 pub(super) fn allow(value: &Value) -> Value {
     if value.is_kwargs() {
         let pairs = list_pairs(value).map(|(name, item)| (name.to_string(), allow(&item)));
@@ -39,8 +40,10 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks the line breaks in `result` as safe if the operation only copies text and all its operands are safe.
-/// `name` is the filter or method, or empty for an operator.
+/// Marks the line breaks in `result` as safe to print, if the operation only copies text and all
+/// `operands` were already safe to print.
+///
+/// `name` is the filter or method that produced `result`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
     let count_controls = |value: &Value| {
         let letters = value.as_str()?.split_inclusive(|_| true);
@@ -52,7 +55,8 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
             .get(2)
             .and_then(Value::as_str)
             .is_some_and(has_only_groups),
-        // Require the same number of control characters as in the format, because `%c` can create any character.
+        // Check that the result has as many control characters as the format string, because `%c`
+        // can create a line break.
         "format" => operands.first().and_then(count_controls) == count_controls(&result),
         _ => COPYING.contains(&name),
     };
@@ -69,9 +73,9 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Returns the operands of `replace` without their "safe" flags. With a safe pattern, `replace`
-/// would reject an input that has line breaks, even when the template is removing those line
-/// breaks.
+/// Removes the mark that `| safe` sets from each operand of the `replace` filter. If its pattern is
+/// marked safe, `replace` rejects an input with line breaks, even when the template is removing
+/// those line breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

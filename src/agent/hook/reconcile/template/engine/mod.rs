@@ -1,11 +1,17 @@
-//! The template engine: it renders a template with keys and variables into text and warnings. This module does no I/O.
+//! The template engine: it renders a template with keys and variables into text and warnings. This
+//! module does no I/O.
 //!
-//! MiniJinja compiles a template to bytecode, into which `rewrite` inserts a `probe` at each operator, condition and filter.
-//! The probes apply the `rules` for type mistakes, and collect `findings`. They also control the `order` of
-//! mappings, and track which `line_breaks` are safe. `code` and `unknown` analyze the bytecode without running it.
-//! `vars` has the typed variables.
+//! MiniJinja compiles a template to bytecode, on which the submodules work:
 //!
-//! A value is data, and is never parsed as a template. The caller limits time and memory, and supplies a large stack.
+//! - `rewrite` inserts a runtime check (`probe`) at each operator, condition and filter.
+//! - `rules` defines the type mistakes that the checks detect, and `findings` collects them.
+//! - `order` controls the iteration order of mappings.
+//! - `line_breaks` tracks which line breaks are safe to print.
+//! - `code` and `unknown` analyze the bytecode without running it.
+//! - `vars` provides the typed variables.
+//!
+//! A key's value is data, and is never parsed as a template. The caller limits time and memory, and
+//! supplies a large stack.
 
 mod code;
 mod document;
@@ -41,24 +47,27 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The thresholds for a large rendering, in keys read or bytes produced. A large rendering caches
-/// whether mapping order affects its output, because that check takes a second rendering.
+/// The number of keys read, or of bytes produced, from which a rendering counts as large.
+///
+/// Checking whether the order of mapping keys affects the output takes a second rendering, so the
+/// result of that check is cached for large renderings.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
 /// The environment variables that templates may read.
 pub(crate) type Variables = Arc<BTreeMap<String, String>>;
 
-/// A template's syntax and strictness.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Options {
     pub(crate) is_ansible: bool,
-    /// Whether a type mistake is an error, and mappings keep their order.
+    /// Whether the hook sets `strict`. Type mistakes are then errors, and mappings keep their
+    /// written order.
     pub(crate) is_strict: bool,
 }
 
 impl Options {
-    /// Returns whether these are the options of release 0.3.0, for which the rendered output must not change.
+    /// Returns whether the template must render exactly as it did in release 0.3.0, because it uses
+    /// neither `strict` nor `syntax: ansible`.
     fn keeps_released_output(self) -> bool {
         !self.is_strict && !self.is_ansible
     }
@@ -74,13 +83,13 @@ pub(crate) struct Input<'a> {
     pub(crate) environment: &'a Variables,
     pub(crate) vars: &'a Vars,
     pub(crate) host: &'a HostFacts,
-    /// Cached results from the hook's previous rendering, which tell whether sorting mappings changes the output.
+    /// A cache from the hook's previous rendering. It records whether sorting mappings by key
+    /// changed a template's output.
     pub(crate) order_verdicts: &'a OrderVerdicts,
     /// The maximum number of MiniJinja instructions to execute, for a caller that cannot enforce a time limit.
     pub(crate) fuel: Option<u64>,
 }
 
-/// The text and the warnings from rendering one template.
 #[derive(Debug)]
 pub(crate) struct Output {
     pub(crate) text: String,
@@ -117,7 +126,8 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         Err(error) => return Err(RenderError { warnings, ..error }),
     };
 
-    // Render again with unsorted mappings, and warn only if the output differs: the template may not depend on the order.
+    // Check whether sorting the mappings has changed the output, by rendering again without
+    // sorting. Warn only if the two outputs differ.
     let mut order_verdicts = OrderVerdicts::new();
     if let Some(mapping) = findings.reordered {
         let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
@@ -159,7 +169,8 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Only warn about an unknown name inside a branch. Existing templates and Ansible roles work if that branch never runs.
+    // Downgrade an unknown filter, test or function to a warning if it is inside a conditional
+    // branch. Existing templates and Ansible roles work as long as that branch never runs.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {

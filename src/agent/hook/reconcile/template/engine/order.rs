@@ -1,5 +1,5 @@
-//! Sorts mappings by key for default-syntax templates without `strict`, so that an upgrade from
-//! 0.3.0 changes no file.
+//! Sorts mappings by key, as release 0.3.0 did, so that an upgrade changes no rendered file. This
+//! applies only to templates that use the default syntax without `strict`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,10 +9,12 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// A cache of whether sorting mappings changed the output of a large rendering, keyed by [`fingerprint`].
+/// Cached answers to whether sorting the mappings changes a template's output, keyed by
+/// [`fingerprint`]. Used for large renderings.
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A mapping sorted by key. If sorting changed its order, iterating over it is recorded in the findings.
+/// A mapping sorted by key. If sorting changed the order, the mapping records when a template
+/// iterates over it, so that the hook can warn about the changed output.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -78,7 +80,6 @@ pub(super) fn from_pairs(mut pairs: Vec<(Value, Value)>, source: &MappingSource)
     Value::from_object(Sorted { pairs, reordered })
 }
 
-/// Returns the keys and values of a mapping.
 pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)> + use<> {
     let pairs = mapping
         .as_object()
@@ -86,8 +87,8 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step`, and discards any finding that it iterated over a reordered mapping. Use this for
-/// operations that do not depend on the order.
+/// Runs `step` without recording that it iterates over a mapping whose order was changed by
+/// sorting. Use this for operations whose result does not depend on the order.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -95,7 +96,8 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Hashes a template together with the keys, but not the values, of the reordered mappings that it iterated over.
+/// Returns the cache key for `OrderVerdicts`. It covers the template and the keys of each iterated
+/// mapping whose order was changed by sorting. It does not cover the mappings' values.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

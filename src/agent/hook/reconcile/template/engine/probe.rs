@@ -1,4 +1,5 @@
-//! Probes: the runtime checks that `rewrite` inserts. They apply the type `rules`, and track which key each string comes from.
+//! The runtime checks (probes) that the `rewrite` module inserts into a template's bytecode. They
+//! apply the type checks of the `rules` module, and track which key each string comes from.
 
 use std::fmt::Debug;
 
@@ -15,7 +16,8 @@ use super::findings::{self, MappingSource, Mistake};
 use super::rules::{Rules, is_list, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
 
-/// The name of the test that runs a [`Check`], and of the filter that runs an [`Action`].
+/// The name of the internal Jinja test that runs a type [`Check`] during rendering. The internal
+/// filter that runs an [`Action`] has the same name.
 pub(super) const PROBE: &str = "__probe";
 
 /// The settings that control type checks, mapping order and line breaks during one rendering.
@@ -35,7 +37,8 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Returns a template literal with its line breaks marked safe or its mapping sorted, if this mode requires that.
+    /// Prepares a template literal for this mode. With `marks_line_breaks`, marks the literal's
+    /// line breaks as safe to print. Otherwise, with `sorts_mappings`, sorts a mapping by key.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)
@@ -47,7 +50,9 @@ impl Mode {
     }
 }
 
-/// A [`Check`] or an [`Action`] at one place in a template. It is the last argument of [`PROBE`].
+/// A runtime type check ([`Check`]) or operation ([`Action`]) that is inserted into a template's
+/// bytecode. It is passed as the last argument to the internal test or filter [`PROBE`], which runs
+/// it.
 #[derive(Debug)]
 pub(super) struct Probe<T> {
     pub(super) rules: Rules,
@@ -66,9 +71,10 @@ pub(super) enum Check {
     Field,
     Iteration,
     Negation,
-    /// A check of a binary operator that receives both operands as a tuple.
+    /// A check of both operands of a binary operator. The check receives them as a tuple.
     Operands(Operator),
-    /// A check of a binary operator that receives the left operand. The literal right operand is stored here.
+    /// A check of a binary operator whose right operand is a literal. The literal is stored here,
+    /// so only the left operand is passed at runtime.
     LeftOperand(Operator, Value),
 }
 
@@ -89,25 +95,28 @@ pub(super) enum Operator {
 #[derive(Debug)]
 pub(super) struct Condition {
     pub(super) test: TruthTest,
-    /// The name of the value, if it is a bare variable.
+    /// The variable's name, if the tested expression is just a variable.
     pub(super) variable: Option<String>,
     /// The name to report if the value is undefined.
     pub(super) required: Option<String>,
 }
 
-/// An operation that a probe performs on the template's behalf, returning its result.
+/// A template operation, such as a filter call, that the inserted checking code performs in place
+/// of the template engine. The template receives the operation's result.
 #[derive(Debug)]
 pub(super) enum Action {
     Filter(String),
     Test(String),
     Method(String),
     Function(String),
-    /// Propagates the source key and safe line breaks from an operator's operands (passed as a tuple) to its result.
+    /// Copies tracking data from an operator's operands to its result: which key the text came
+    /// from, and whether its line breaks may be printed. The operands are passed as a tuple.
     Derive,
     SortMapping,
 }
 
-/// Adds the test and the filter that run probes.
+/// Registers the internal MiniJinja test and filter through which an instrumented template runs a
+/// `Check` or an `Action`.
 pub(super) fn add(engine: &mut Environment<'_>) {
     engine.add_test(
         PROBE,
@@ -286,7 +295,8 @@ impl Probe<Action> {
         })
     }
 
-    /// Propagates the source key and the safe line breaks of `operands` to the `result` of the operation `name`.
+    /// Copies two facts from `operands` to the `result` of the operation `name`: which key a value
+    /// came from, and whether its line breaks are trusted (not injected by a key).
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;
@@ -331,7 +341,8 @@ impl Probe<Action> {
         }
     }
 
-    /// Returns the builder of the document that is parsed from `text`.
+    /// Returns a builder that converts the JSON or YAML in `text` to template values. The builder
+    /// keeps track of the key that `text` came from.
     fn to_builder(&self, text: &Value) -> DocumentBuilder {
         DocumentBuilder {
             origin: trace::find_origin(text),
@@ -341,7 +352,7 @@ impl Probe<Action> {
     }
 }
 
-/// Returns whether a value is a built-in function. A macro is not.
+/// Returns whether a value is a built-in function. Returns false for a macro.
 pub(super) fn is_function(value: &Value) -> bool {
     value.kind() == ValueKind::Plain && !is_plain_data(value)
 }
@@ -352,7 +363,8 @@ fn to_short_name(name: &str) -> &str {
     name.strip_prefix("ansible.builtin.").unwrap_or(name)
 }
 
-/// Adds `name` to an unknown filter or test error, unless the unknown name was an argument, as in `map('name')`.
+/// Adds `name` to an "unknown filter" or "unknown test" error. Leaves the error unchanged if it is
+/// about a filter or test that was passed as an argument, as in `map('typo')`.
 fn name_unknown(error: Error, name: &str) -> Error {
     let is_unknown = matches!(
         error.kind(),

@@ -1,4 +1,4 @@
-//! Compiles a template, and runs it with its probes.
+//! Compiles a template, and runs it with added runtime checks (probes) that detect type mistakes.
 
 use std::collections::BTreeMap;
 
@@ -133,7 +133,8 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // Turn on auto-escaping to make the formatter reject line breaks, except in an Ansible template that reads no keys.
+        // Turn on auto-escaping, which makes the formatter reject line breaks in printed values. An
+        // Ansible template that reads no keys needs no such protection.
         let escaping = if mode.is_plain_ansible() {
             AutoEscape::None
         } else {
@@ -151,8 +152,9 @@ impl<'s> Program<'s> {
         Ok(text)
     }
 
-    /// Warns about every `if get('KEY')` on a boolean-like value.
-    /// Includes skipped branches, because another host may run them.
+    /// Warns about every `if get('KEY')` whose value is a string such as `"false"`, which Jinja
+    /// treats as true. Also checks branches that this rendering skipped, because another host may
+    /// run them.
     fn warn_of_unreached_conditions(&self, tree: &Tree) {
         for code in self.list_code() {
             for (pc, instruction) in code.iter() {

@@ -1,6 +1,8 @@
-//! Inserts probes into the bytecode of a template, since MiniJinja has no callbacks for operators and conditions.
+//! Inserts runtime checks, called probes, into a template's bytecode. This is necessary because
+//! MiniJinja has no callbacks for operators and conditions.
 //!
-//! MiniJinja still computes every result, so a hook that only warns renders the same bytes as without the probes.
+//! MiniJinja still computes every result, so probes that only warn do not change the rendered
+//! output.
 
 use minijinja::Environment;
 use minijinja::machinery::{Instruction, Instructions};
@@ -16,7 +18,8 @@ use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The slot in which MiniJinja caches the lookup of [`PROBE`]. Other filters and tests move up by one.
+/// The index in MiniJinja's lookup cache that is reserved for [`PROBE`], which runs the inserted
+/// runtime checks. The indices of all other filters and tests are shifted up by one.
 const PROBE_SLOT: u8 = 0;
 
 /// The number of slots in MiniJinja's lookup cache for filters and tests.
@@ -24,7 +27,8 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests that skip the cost of a probe, because they need no type check and create no new string.
+/// Common filters and tests that are called without runtime instrumentation, to save time. They
+/// need no type check and create no new string.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -38,7 +42,7 @@ pub(super) struct Rewriter<'a, 's> {
 }
 
 impl<'s> Rewriter<'_, 's> {
-    /// Returns a copy of the bytecode with probes inserted and jump targets adjusted.
+    /// Returns a copy of the bytecode with runtime checks inserted and jump targets adjusted.
     pub(super) fn rewrite(&self, code: Code<'_, 's>) -> Instructions<'s> {
         let mut rewritten = Instructions::new(code.0.name(), code.0.source());
         let mut new_pcs = Vec::new();
@@ -87,8 +91,11 @@ impl<'s> Rewriter<'_, 's> {
         rewritten
     }
 
-    /// Returns the key's value if the instruction calls `ls` or `tree` on a key that holds a serialized list or mapping.
-    /// Only literal keys are checked, because a recursive walk may legitimately pass any leaf.
+    /// Detects a call of `ls` or `tree` on a key that holds a serialized list or mapping instead of
+    /// being a directory. Returns the key's value if the instruction at `pc` is such a call.
+    ///
+    /// Checks only keys that are written as literals, because a template that walks the tree
+    /// recursively may legitimately pass any leaf key.
     fn find_listed_value(&self, code: Code<'_, 's>, pc: u32) -> Option<Value> {
         let Instruction::CallFunction("ls" | "tree", _) = code.0.get(pc)? else {
             return None;
@@ -102,8 +109,9 @@ impl<'s> Rewriter<'_, 's> {
         trace::read(node).map(Value::from)
     }
 
-    /// Describes the condition at `pc`, including whether its value must be defined. A missing key, an optional JSON field
-    /// and an omitted argument may be undefined.
+    /// Describes the condition at the instruction index `pc`, including whether an undefined value
+    /// is an error there. It is not an error for a missing key, an optional JSON field or an
+    /// omitted argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -131,7 +139,7 @@ impl<'s> Rewriter<'_, 's> {
     }
 }
 
-/// The instructions that replace one instruction.
+/// A sequence of MiniJinja instructions that replaces one instruction of a compiled template.
 struct Patch<'s> {
     instructions: Vec<Instruction<'s>>,
     mode: Mode,
@@ -226,7 +234,8 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // Skip the fields of `ls` entries, because a probe per field and item would slow down loops.
+            // Emit no runtime check for the fields of `ls` entries, because checking every field of
+            // every entry would slow down loops.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
@@ -257,7 +266,9 @@ impl<'s> Patch<'s> {
         ]);
     }
 
-    /// Emits a check of the top two stack values, which stay on the stack. A `literal` right operand avoids building a tuple.
+    /// Emits a type check of the operator's two operands, and leaves them on the stack. If the
+    /// right operand is a `literal`, it is stored in the check, which avoids packing both operands
+    /// into a tuple.
     fn check_operands(&mut self, operator: Operator, literal: Option<&Value>) {
         if let Some(literal) = literal {
             self.instructions.push(Instruction::Swap);
@@ -270,7 +281,8 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Undoes `BuildTuple`. `UnpackList` alone would reverse the order.
+    /// Emits instructions that unpack a tuple onto the stack in its original order. `UnpackList`
+    /// alone would reverse the order.
     fn unpack(&mut self, count: usize) {
         self.instructions.push(Instruction::UnpackList(count));
         match count {
@@ -282,7 +294,8 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Emits an operator, followed by a probe that receives its operands and its result.
+    /// Emits `operator` with its `count` operands, followed by a call that copies the operands'
+    /// metadata, such as their source key, to the result.
     fn derive(&mut self, operator: Instruction<'s>, count: usize) {
         self.instructions
             .extend([Instruction::BuildTuple(Some(count)), Instruction::DupTop]);
@@ -295,8 +308,8 @@ impl<'s> Patch<'s> {
     fn call(&mut self, action: Action, count: Option<u16>) {
         self.load_probe(action);
 
-        // The probe is an extra argument. A call with `*arguments` has its argument count on the stack,
-        // so increment that count at run time.
+        // `load_probe` has pushed one more argument, so increment the argument count. For a call
+        // with `*arguments`, the count is on the stack, and must be incremented at run time.
         if count.is_none() {
             self.instructions.extend([
                 Instruction::Swap,

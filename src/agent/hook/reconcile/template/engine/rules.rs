@@ -38,7 +38,8 @@ const OF_COLLECTION: &[&str] = &[
     "values",
 ];
 
-/// The result of a rule: an error only if the mistake ends the rendering.
+/// The result of a type check. It is `Err` only if the mistake must fail the rendering, and `Ok`
+/// after a mere warning.
 type Checked = Result<(), Error>;
 
 /// The type checker for one line of a template.
@@ -64,7 +65,8 @@ impl Rules {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
 
-    /// Returns whether a value passes [`Self::is_text`] and was not explicitly converted with `| string`.
+    /// Like `is_text`, but returns false for a value that the template explicitly converted with `|
+    /// string`.
     fn is_unintended_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         self.is_text(value, has_form) && !trace::find_origin(value).is_declared_text
     }
@@ -77,8 +79,8 @@ impl Rules {
             return self.report(Mistake::Unparsed, value);
         }
 
-        // Only warn about a string such as "true", even in a strict hook.
-        // The condition works until the key is set to "false".
+        // Warn if a key's string such as "true" is used as a condition, because "false" would count
+        // as true too. Do not fail even with `strict`, because the current result is correct.
         if self.is_text(value, means_true) && is_from_key(value) {
             findings::warn(self.line, Mistake::Condition, value);
         }
@@ -117,9 +119,9 @@ impl Rules {
                 return require_number(count);
             }
 
-            // Decide whether the string was meant as a number. A key's value counts even with a
-            // unit, as in `512M`. A `'0'` from the template does not, because `'0' * width` is a
-            // padding idiom.
+            // Decide whether the string was meant as a number. A string from a key is taken as a
+            // number even with a unit, as in `512M`. A literal `'0'` is not, because `'0' * width`
+            // is a padding idiom.
             let is_quantity = |written: &str| {
                 if is_from_key(text) {
                     is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
@@ -162,7 +164,8 @@ impl Rules {
         }
     }
 
-    /// Checks the operands of `<`, `<=`, `>` or `>=`.
+    /// Reports type mistakes in the operands of `<`, `<=`, `>` or `>=`, such as comparing a string
+    /// with a number.
     pub(super) fn check_order(self, left: &Value, right: &Value) -> Checked {
         if let Some((left, right)) = find_first_difference(left, right) {
             return self.check_order(&left, &right);
@@ -179,8 +182,9 @@ impl Rules {
         self.check_sorted([left.clone(), right.clone()].into_iter())
     }
 
-    /// Reports numeric strings that are sorted together with numbers, or whose text order differs from their numeric order.
-    /// Strings of equal width, such as dates, sort correctly and pass.
+    /// Reports a mistake if strings such as `"10"` are sorted together with numbers, or sort
+    /// differently as text than as numbers. Strings of equal width, such as dates, sort correctly
+    /// and are not reported.
     fn check_sorted(self, values: impl Iterator<Item = Value>) -> Checked {
         let mut texts = Vec::new();
         let mut has_number = false;
@@ -212,7 +216,8 @@ impl Rules {
         self.report(Mistake::TextOrder, &culprit)
     }
 
-    /// Checks `item in container`.
+    /// Reports type mistakes in the template expression `item in container`, such as searching a
+    /// string for a number.
     pub(super) fn check_membership(self, item: &Value, container: &Value) -> Checked {
         if let Some(text) = container.as_str() {
             if item.is_number() && !is_collection_text(text) {
@@ -221,7 +226,8 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Accept a list with any item of the same type, because a list such as `[true, 'true']` mixes types on purpose.
+        // Accept the test if any sampled element of the list has the same type as `item`, because a
+        // list such as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -229,7 +235,7 @@ impl Rules {
         sample().try_for_each(|candidate| self.check_equality(item, &candidate))
     }
 
-    /// Checks `container[index]`.
+    /// Reports type mistakes in `container[index]`, such as indexing a list with a numeric string.
     pub(super) fn check_subscript(self, container: &Value, index: &Value) -> Checked {
         if container.kind() == ValueKind::Map {
             let is_missing = container
@@ -255,7 +261,8 @@ impl Rules {
         Ok(())
     }
 
-    /// Reports iteration over a string that is an unparsed collection or comes from a key.
+    /// Reports iteration over a string, if the string looks like an unparsed list or mapping, or
+    /// comes from a key.
     pub(super) fn check_iterated(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) {
             return self.report(Mistake::Unparsed, value);
@@ -288,7 +295,8 @@ impl Rules {
             return self.check_condition(input);
         }
 
-        // Only warn about double encoding, even in a strict hook, because a program may expect a document inside a string.
+        // Only warn if a key's JSON or YAML text is encoded again, even in a strict hook. Some
+        // programs do expect a document nested inside a string.
         let is_encoder = matches!(
             name,
             "to_json" | "to_nice_json" | "to_yaml" | "to_nice_yaml"
@@ -352,7 +360,9 @@ impl Rules {
         }
     }
 
-    /// Checks each item as the input of `test` (a test's name and arguments), or as a condition if `test` is empty.
+    /// Type-checks the items that `select` or a similar operation examines. `test` holds the name
+    /// and arguments of the Jinja test applied to each item. If `test` is empty, each item is
+    /// checked as a condition.
     fn check_selection(self, mut items: impl Iterator<Item = Value>, test: &[Value]) -> Checked {
         items.try_for_each(|item| match test {
             [name, arguments @ ..] => {
@@ -363,8 +373,8 @@ impl Rules {
     }
 }
 
-/// Rejects a string, with a hint to convert it to a number. This fails even without `strict`,
-/// so use it only before operations that would reject a string anyway.
+/// Fails if `value` is a string, with a hint to convert it to a number. The error applies even
+/// without `strict`, so call this only before an operation that would reject a string anyway.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
         return Err(Mistake::Arithmetic.to_error(value));
@@ -399,7 +409,7 @@ fn has_separator(value: &Value) -> bool {
     (text.starts_with(is_separator) || text.ends_with(is_separator)) && !is_from_key(value)
 }
 
-/// Returns the items of a list or the keys of a mapping, and nothing for another value.
+/// Returns the items of a list or the keys of a mapping. The iterator is empty for a scalar.
 pub(super) fn list_items(value: &Value) -> impl Iterator<Item = Value> + use<> {
     let items = value.as_object().and_then(|object| object.try_iter());
     items.into_iter().flatten()
@@ -424,7 +434,7 @@ fn list_fields(list: &Value, path: Value) -> impl Iterator<Item = Value> {
     })
 }
 
-/// Returns an argument that was passed by name, or undefined.
+/// Returns the keyword argument `name`, or the undefined value if it was not passed.
 fn find_keyword(arguments: &[Value], name: &str) -> Value {
     let keywords = arguments.last().filter(|last| last.is_kwargs());
     keywords
@@ -468,7 +478,8 @@ fn is_flag(text: &str) -> bool {
     means_false(text) || means_true(text) || text == "1"
 }
 
-/// Returns whether a text is a list or a mapping in JSON or YAML. `[::1]` and `[section]` are not.
+/// Returns whether `text` looks like a JSON or YAML list or mapping. Returns false for text such as
+/// `[::1]` or `[section]`.
 pub(super) fn is_collection_text(text: &str) -> bool {
     let text = text.trim();
     match text.as_bytes() {

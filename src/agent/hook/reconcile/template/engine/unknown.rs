@@ -72,7 +72,8 @@ pub(super) fn find(
     found
 }
 
-/// Returns the name that an instruction calls. For `map` and `select`, that is the name in their argument.
+/// Returns the filter, test or function that an instruction calls. For filters such as
+/// `map('upper')` and `select('odd')`, returns the filter or test named in the argument.
 fn find_use<'c>(
     code: Code<'c, '_>,
     pc: u32,

@@ -25,7 +25,7 @@ pub(crate) struct Vars(BTreeMap<String, Variable>);
 
 #[derive(Debug)]
 struct Variable {
-    /// The key of the document that defines the variable.
+    /// The key that stores the `vars` document in which the variable is defined.
     key: Arc<str>,
     value: Typed,
 }
@@ -178,8 +178,9 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps a collection in [`Guarded`] if it has unsupported items. Otherwise returns the
-    /// collection itself, made mutable under `syntax: ansible`.
+    /// Wraps a collection that has unsupported YAML items, so that reading such an item fails the
+    /// rendering. Any other collection is returned unwrapped, and is made mutable under `syntax:
+    /// ansible`.
     fn guard<'t>(
         &self,
         collection: Value,
@@ -190,7 +191,8 @@ impl Converter<'_> {
             if let Typed::Unusable { line, reason } = item {
                 unusable.insert(key, self.describe(*line, reason));
             } else {
-                // Clear an earlier error for this key, because a later pair overrides a pair from a YAML merge.
+                // Clear any earlier error for this key. A YAML merge (`<<`) can make a key occur
+                // twice, and the later value wins.
                 unusable.remove(&key);
             }
         }
@@ -209,7 +211,9 @@ impl Converter<'_> {
     }
 }
 
-/// A collection that fails the rendering when an unsupported item is read, even by a filter that ignores invalid values.
+/// A list or mapping from `vars` that contains unsupported items, such as values that Ansible would
+/// evaluate. Reading such an item fails the rendering, even in a filter that ignores invalid
+/// values.
 #[derive(Debug)]
 struct Guarded {
     collection: Value,
@@ -232,7 +236,8 @@ impl Object for Guarded {
         findings::update(|findings| {
             findings.unusable.get_or_insert_with(|| message.clone());
         });
-        // Return undefined instead of an invalid value, because MiniJinja panics when it sorts two invalid values.
+        // Return undefined rather than a MiniJinja error value ("invalid value"), because MiniJinja
+        // panics when it sorts two error values. The error was recorded above.
         Some(Value::UNDEFINED)
     }
 

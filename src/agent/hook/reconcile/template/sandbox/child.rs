@@ -16,10 +16,11 @@ use super::wire::{self, Reply};
 use crate::agent::hook::reconcile::keys::tree::PageIndex;
 use crate::host::stderr;
 
-/// The command-line argument that starts a child. It includes the version, so that another release cannot misread a job.
+/// The command-line argument that makes this program render templates as a child process. It
+/// includes the version, so that an executable of another release cannot misread a job.
 pub(super) const ARGUMENT: &str = concat!("--render-templates=", env!("CARGO_PKG_VERSION"));
 
-/// The exit status after a panic.
+/// The exit status by which the parent recognizes that the rendering process has panicked.
 pub(super) const PANIC_STATUS: i32 = 101;
 
 /// The start of the message with which Rust aborts when an allocation fails.
@@ -38,8 +39,9 @@ pub(super) fn run() -> ! {
         }
     }));
 
-    // Exit when the parent exits, because nothing else enforces the time limit. The parent never writes to the
-    // stderr socket, so this read blocks until the parent's end is closed.
+    // Exit when the parent exits, because only the parent enforces the time limit. Stderr is a
+    // socket to which the parent never writes, so this read blocks until the parent's end is
+    // closed.
     let _ = or_exit(to_socket(io::stderr())).read_exact(&mut [0]);
     exit(0)
 }

@@ -25,14 +25,15 @@ pub(crate) struct Job {
     pub(crate) task: Task,
 }
 
-/// The operation to perform on each template of a job. The checks read no keys, and produce empty output.
+/// The operation to perform on each template of a job. Only `Render` reads keys and produces
+/// output.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) enum Task {
     #[default]
     Render,
     /// Compile the template, and look for unknown filters, tests and functions.
     Check,
-    /// Only compile the template.
+    /// Compile the template, without looking for unknown names.
     CheckSyntax,
 }
 
@@ -47,7 +48,6 @@ pub(crate) struct JobTemplate {
     pub(crate) environment: BTreeMap<String, String>,
 }
 
-/// The rendered texts and warnings of all templates in a job.
 #[derive(Debug, Default)]
 pub(crate) struct Rendering {
     /// The rendered text of each template, in the order of the hook file.

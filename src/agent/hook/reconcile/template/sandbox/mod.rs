@@ -1,10 +1,16 @@
-//! Runs the template engine in child processes, so that a runaway template cannot affect other hooks.
+//! Runs the template engine in child processes, so that a runaway template cannot affect other
+//! hooks.
 //!
-//! A `job` has the templates of one hook. The `worker` sends it over the `wire` to a `child`, which is this executable.
-//! `failure` has the limits. A child lives only while jobs run or wait, so an idle host has none.
+//! - `job` describes the work: the templates of one hook.
+//! - `worker` sends jobs to a child process, using the protocol in `wire`.
+//! - `child` runs in the child process, which is another copy of this executable.
+//! - `failure` defines the resource limits.
 //!
-//! A program that embeds the library cannot be a child unless it calls [`enable_template_sandbox`]. Without that call,
-//! jobs run on a thread, with an instruction limit but no limits on time or memory.
+//! A child lives only while jobs run or wait, so an idle host has none.
+//!
+//! A program that embeds this library must call [`enable_template_sandbox`] to use child processes.
+//! Without that call, jobs run on a thread, with an instruction limit but no limits on time or
+//! memory.
 
 mod child;
 mod failure;
@@ -35,10 +41,12 @@ const FUEL_ON_THREAD: u64 = 20_000_000;
 static QUICK_SLOTS: Semaphore = Semaphore::const_new(2);
 static SLOW_SLOTS: Semaphore = Semaphore::const_new(2);
 
-/// Whether this executable can be started as a child.
+/// Whether `enable_template_sandbox` was called, so that templates can be rendered in child
+/// processes.
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
-/// A pool of idle workers. All running and waiting jobs share one pool, which is dropped with the last job.
+/// The idle child processes that can be reused for rendering. All running and waiting jobs share
+/// one pool, which is dropped when the last job ends.
 #[derive(Default)]
 struct Pool(Mutex<Vec<Worker>>);
 
@@ -57,7 +65,8 @@ pub(crate) fn run_blocking(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, San
     Pool::default().run(job, tree, &mut |_| true)
 }
 
-/// Runs a job when a slot is free. Dropping the future kills its child.
+/// Runs a job in a child process, once the limit on concurrent jobs allows it. Dropping the future
+/// kills the child process.
 pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
     if job.templates.is_empty() {
         return Ok(Rendering::default());
@@ -65,7 +74,8 @@ pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, Sandbox
 
     let job = Arc::new(job);
     match run_in_slot(&job, tree, false).await {
-        // The job was cancelled because it became slow while `SLOW_SLOTS` was full. Restart it once such a slot is free.
+        // The job exceeded `SLOW_AFTER`, and was cancelled because all slots for slow jobs were
+        // taken. Restart it once one of those slots is free.
         Err(SandboxError::Cancelled) => run_in_slot(&job, tree, true).await,
         result => result,
     }
@@ -97,7 +107,8 @@ async fn run_in_slot(
 
         drop(slot);
 
-        // Reply before dropping the pool, so that the caller does not wait for the child's exit. The caller may be gone.
+        // Reply before dropping the pool, so that the caller does not wait for the child's exit.
+        // Ignore a send error, because the caller may be gone.
         let _ = sender.send(result);
         drop(pool);
     });
@@ -139,7 +150,8 @@ impl Pool {
     fn take_worker(&self) -> io::Result<Worker> {
         let idle = lock(&self.0).pop();
 
-        // Check the idle child again, so that the next template is not blamed if the kernel has killed it meanwhile.
+        // Check that the idle child process is still usable. If the kernel has killed it, the crash
+        // would be blamed on the next template.
         if let Some(mut worker) = idle
             && worker.is_reusable()
         {

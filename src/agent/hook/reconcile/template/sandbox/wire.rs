@@ -1,7 +1,8 @@
-//! The messages between the parent and a child. Each is a frame: a length, followed by that many bytes.
+//! The messages between the parent process and the sandboxed child that renders templates. Each
+//! message is a frame: a length, followed by that many bytes.
 //!
-//! The parent sends a job and the page index of its keys.
-//! It then reads replies until every template is rendered or one fails.
+//! The parent sends a job and a `PageIndex`, with which the child requests keys on demand. The
+//! parent then reads replies until every template is rendered or one fails.
 
 use std::io::{self, Read, Write};
 
@@ -13,9 +14,10 @@ use crate::agent::hook::reconcile::template::engine::{OrderVerdicts, RenderError
 /// A message from the child process to its parent.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// A request for the page of keys with this number. The parent responds with one frame.
+    /// A request for one page of keys, by page number. The parent responds with one frame.
     NeedsPage(usize),
-    /// The next frame is the text of the current template.
+    /// A notice that the current template was rendered. The rendered text follows in the next
+    /// frame.
     Rendered {
         warnings: Vec<String>,
         order_verdicts: OrderVerdicts,

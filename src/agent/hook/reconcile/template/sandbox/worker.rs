@@ -1,4 +1,5 @@
-//! The parent's side of a child process: starting it, sending it keys, limiting its time, and diagnosing its exit.
+//! Manages a child process that renders templates: starts it, sends it keys, limits its time, and
+//! diagnoses its exit.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
@@ -22,7 +23,8 @@ use crate::agent::hook::reconcile::template::engine::Output;
 /// The path of the running executable, which stays valid after an upgrade has replaced or removed the file.
 const OWN_EXECUTABLE: &str = "/proc/self/exe";
 
-/// glibc settings for a single heap that grows in huge pages. Page faults would otherwise be much of a new child's cost.
+/// The glibc malloc settings for a child process: a single heap that grows in huge pages. Without
+/// them, a new child spends much of its time on page faults.
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1:\
     glibc.malloc.top_pad=0x400000:glibc.malloc.mmap_threshold=0x400000";
 
@@ -32,7 +34,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The wall-clock limit per template. It catches a child that is stopped or gets almost no CPU.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// The total CPU time below which a child is reused. It bounds the memory that earlier jobs can have leaked.
+/// The total CPU time after which a child process is no longer reused. This limits how much memory
+/// earlier jobs can have leaked in it.
 const REUSE_CPU_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A child process, which is killed when this is dropped.
@@ -42,7 +45,8 @@ pub(super) struct Worker {
     stderr: UnixStream,
 }
 
-/// A worker's socket that checks the job's limits on each read and write. A violation is an I/O error wrapping [`SandboxError`].
+/// The socket to the rendering child process, wrapped to check the job's limits on each read and
+/// write. An exceeded limit is returned as an I/O error that wraps [`SandboxError`].
 struct Supervised<'w> {
     worker: &'w Worker,
     may_continue: &'w mut dyn FnMut(Duration) -> bool,
@@ -119,7 +123,6 @@ impl Worker {
         Ok(rendering)
     }
 
-    /// Returns whether the child is alive and has used less CPU time than `REUSE_CPU_TIME_MAX`.
     pub(super) fn is_reusable(&mut self) -> bool {
         let is_alive = matches!(self.child.try_wait(), Ok(None));
         is_alive
@@ -133,7 +136,8 @@ impl Worker {
         Ok(clock_getcpuclockid(pid)?.now()?.into())
     }
 
-    /// Diagnoses a socket error during the template `name`. If the child has died, its exit status and stderr give the cause.
+    /// Diagnoses a socket error that occurred while the child was processing the template `name`.
+    /// If the child has died, its exit status and stderr give the cause.
     fn explain(&mut self, name: &str, error: io::Error) -> SandboxError {
         let error = match error.downcast::<SandboxError>() {
             Ok(known) => return known,
@@ -182,7 +186,8 @@ impl Drop for Worker {
 }
 
 impl Supervised<'_> {
-    /// Waits for the output of the current template, and meanwhile sends the pages of keys that the child requests.
+    /// Waits for the child process to render the current template. Meanwhile, sends the child each
+    /// batch of keys that it requests.
     fn receive_output(&mut self, pages: &Pages<'_>) -> io::Result<Output> {
         loop {
             match wire::receive(&mut *self)? {

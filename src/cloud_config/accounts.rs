@@ -9,11 +9,11 @@ pub struct Account {
     pub uid: u32,
     /// The id of the primary group.
     pub gid: u32,
-    /// The path of the user's home directory.
+    /// The home directory, below which the user's SSH keys are installed.
     pub home: String,
 }
 
-/// The users, groups and password hashes of a host.
+/// A host's accounts, as parsed from `/etc/passwd`, `/etc/group` and `/etc/shadow`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Accounts {
     users: BTreeMap<String, Account>,
@@ -82,7 +82,8 @@ impl Accounts {
         self.users.get(name)
     }
 
-    /// Returns whether a group with this name exists.
+    /// Returns whether a group with this name exists. Unlike `has_group_or_number`, does not match
+    /// a GID.
     pub fn has_group(&self, name: &str) -> bool {
         self.groups.contains_key(name)
     }

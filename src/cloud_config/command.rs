@@ -54,7 +54,7 @@ Exit status:
   2  The command line is invalid.
   3  The document was applied in part; stderr names what was skipped, such as a unit that this host does not have.";
 
-/// Runs `etcd-cloudinit` with these arguments, beginning with the name of the program.
+/// Runs `etcd-cloudinit`. The first item of `arguments` is the program's name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut command = command();
     command.build();

@@ -31,8 +31,9 @@ pub(super) struct Embedded {
     pub(super) has_rival: bool,
 }
 
-/// Copies the `coreos` section of the embedded document to the top level of `outer`.
-/// `outer` is the YAML tree of `text` after address substitution.
+/// Copies the `coreos` section of a cloud-config that is embedded in `write_files` to the top level
+/// of `outer`. `outer` is the YAML tree of the enclosing user-data `text`, after address
+/// substitution.
 pub(super) fn lift(
     outer: &mut Node,
     text: &str,
@@ -104,7 +105,8 @@ fn decode(item: &Node) -> Vec<u8> {
     check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
 }
 
-/// Undoes address substitution in the embedded document, because its variables must be substituted anew at each boot.
+/// Restores address variables such as `$private_ipv4` in the cloud-config that is embedded in
+/// `write_files`, because they must be substituted anew at each boot.
 fn restore_variables(outer: &mut Node, written: &Node) {
     let Value::Map(pairs) = &mut outer.value else {
         return;
@@ -157,7 +159,8 @@ fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     if path.value.contains("credstore") || path.value.contains("etcd.cloud-config") {
         report.error(path.position, message);
     } else {
-        // Add only a note, because the file may be user-data for other hosts.
+        // Report a note instead of an error, because the file may be intended as user-data for
+        // other hosts.
         report.note(path.position, message);
     }
 }
@@ -219,9 +222,9 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
     Some(node)
 }
 
-/// Pads the embedded text `block` with newlines and indentation, so that parser positions match its
-/// place in `outer`, where it follows line `start`. Returns `None` if `block` does not appear there
-/// as a YAML literal block.
+/// Pads the embedded text `block` with newlines and indentation, so that the parser reports lines
+/// and columns of the enclosing text `outer`. Returns `None` unless `block` appears in `outer` as a
+/// YAML literal block directly after line `start`.
 fn align(block: &str, outer: &str, start: usize) -> Option<String> {
     let mut indent = outer
         .lines()

@@ -21,13 +21,12 @@ pub enum Form {
     Empty,
 }
 
-/// An error in decompressing gzip.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GunzipError {
-    /// The gzip data is corrupt or truncated.
     #[error("not valid gzip: {0}")]
     Invalid(std::io::Error),
-    /// The decompressed data exceeds the given limit in bytes.
+    /// Decompression was stopped at the size limit, which protects against gzip bombs. Holds the
+    /// limit in bytes.
     #[error("larger than {0} bytes decompressed")]
     TooLarge(usize),
 }

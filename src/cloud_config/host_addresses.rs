@@ -79,7 +79,8 @@ pub(super) fn choose(
     chosen
 }
 
-/// Returns the `/etc/environment` content `text` with `addresses` exported, except those that the operator has already set.
+/// Adds a line for each of `addresses` to `text`, the content of `/etc/environment`. Skips a line
+/// that the operator has already written.
 pub(super) fn export(text: &str, addresses: &Addresses) -> String {
     let mut text = without_exported(text);
     let operator_lines = merge_environment("", &parse_environment(&text).0);

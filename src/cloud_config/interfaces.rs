@@ -30,7 +30,8 @@ pub fn list_addresses() -> Vec<IpAddr> {
     rank(&list()).iter().map(|entry| entry.address).collect()
 }
 
-/// Lists the addresses by the metric of their interface's default route, then in the kernel's order.
+/// Lists the host's addresses, sorted by the metric of their interface's default route. Ties keep
+/// the kernel's order.
 pub(super) fn list() -> Vec<InterfaceAddress> {
     let table = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let routed = default_routes(&table("/proc/net/route"), &table("/proc/net/ipv6_route"));

@@ -15,9 +15,9 @@ pub(super) const NAME: &str = "ETCD_NAME";
 pub struct HostState {
     /// The ID in `/etc/machine-id`, if it is initialized.
     pub machine_id: Option<String>,
-    /// `/etc/hostname`, or else the kernel's host name unless `--root` is given.
+    /// The name in `/etc/hostname`. Without `--root`, the kernel's host name is the fallback.
     pub hostname: Option<String>,
-    /// The host's users and groups.
+    /// The host's existing users and groups, against which names such as file owners are validated.
     pub accounts: Accounts,
     /// The host's hook files, and the record of what earlier runs wrote.
     pub hooks: HostHooks,
@@ -37,7 +37,7 @@ pub struct Metadata {
 pub struct Merged {
     /// The document, with defaults filled in and `$hostname` substituted.
     pub document: Document,
-    /// The host name that the host will have; `None` if it is not known.
+    /// The host's name after the document is applied, or `None` if it is unknown.
     pub hostname: Option<String>,
 }
 
@@ -97,8 +97,8 @@ impl Document {
         }
     }
 
-    /// Sets the member's name if the document has none. The machine ID is the preferred default, because it stays the same
-    /// when the host is renamed.
+    /// Sets the member's name to `name` if the document sets none. The caller prefers the machine
+    /// ID for `name`, because it stays the same when the host is renamed.
     fn set_default_member_name(&mut self, name: Option<&String>) {
         let etcd = &mut self.etcd;
         let is_named = etcd
@@ -118,7 +118,7 @@ impl Document {
     }
 }
 
-/// Returns whether a host name is one that all unnamed hosts share, such as `localhost.localdomain`.
+/// Returns whether `name` is a placeholder for an unset host name, such as `localhost.localdomain`.
 pub(super) fn is_localhost(name: &str) -> bool {
     let first = name.split('.').next().unwrap_or_default();
     first.eq_ignore_ascii_case("localhost") || name == "(none)"

@@ -9,7 +9,8 @@ pub const HOSTS: &str = "/etc/hosts";
 /// The environment file generated from `coreos.flannel`.
 pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 
-/// The file with the name and content of each hook that earlier runs wrote.
+/// The file in which `etcd-cloudinit` records the name and content of each hook that it has
+/// written.
 pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
 /// The record of the hook files and templates written for `write_files`: a JSON object that maps paths to contents.
@@ -18,10 +19,12 @@ pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
 /// The directory from which `etcd-hooks.service` loads hooks.
 pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 
-/// The document that `etcd-cloudinit.service` gets as a credential.
+/// The path of the cloud-config document that `etcd-cloudinit.service` gets as a systemd
+/// credential.
 pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
 
-/// The file with the digest of [`DOCUMENT`] as last copied from the user-data, used to detect local edits.
+/// The file that stores the digest of `DOCUMENT` each time that document is copied from the
+/// user-data. A mismatch reveals a local edit.
 pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
 
 /// The file that lists the services announced since boot, one per line.
@@ -43,7 +46,7 @@ pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 /// A marker file that exists while a run changes the host, so that the next run can detect an interruption.
 pub const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
 
-/// The extension of a hook's file.
+/// The suffix that is appended to a hook's name to form its file name.
 pub const HOOK_EXTENSION: &str = ".yaml";
 
 /// Returns the path of the drop-in that sets a service's environment variables.
@@ -56,7 +59,7 @@ pub fn secrets(service: &str) -> String {
     format!("/run/etcd-cloudinit/{service}.env")
 }
 
-/// Returns the path of the file for the hook `name`.
+/// Returns `/etc/etcd/hooks.d/<name>.yaml`.
 pub fn hook(name: &str) -> String {
     format!("{HOOK_DIRECTORY}{name}{HOOK_EXTENSION}")
 }

@@ -17,7 +17,7 @@ use crate::host::systemd::PACKAGED_UNIT;
 /// The options and host state needed to turn a document into a plan.
 #[derive(Clone, Debug, Default)]
 pub struct Context {
-    /// The sections to apply.
+    /// The sections of the document that `--sections` selects. The default is all sections.
     pub sections: Sections,
     /// The user who receives the document's top-level SSH keys.
     pub ssh_user: String,
@@ -27,7 +27,8 @@ pub struct Context {
     pub host: HostState,
     /// The host name and SSH keys that came with the document, for example on a config drive.
     pub metadata: Metadata,
-    /// The text of `/etc/environment` if the addresses are to be written there.
+    /// The current content of `/etc/environment`, or `None` if the host's addresses should not be
+    /// exported to that file.
     pub environment: Option<String>,
 }
 
@@ -43,7 +44,7 @@ pub enum Outcome {
 /// The environment variables of `etcd.service`, by name.
 pub(super) type EtcdOptions = BTreeMap<String, String>;
 
-/// The plan and the etcd options of a document that passed validation.
+/// The result of preparing a document that has passed validation.
 pub(super) struct Prepared {
     pub(super) outcome: Outcome,
     pub(super) etcd_options: EtcdOptions,

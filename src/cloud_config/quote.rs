@@ -1,7 +1,7 @@
-//! Quoting of values so that systemd reads back exactly the same value.
+//! Quotes values so that systemd reads them back unchanged.
 //!
-//! `Environment=` of systemd.exec(5) takes words, optionally quoted, with C escapes, in which specifiers that
-//! begin with `%` are expanded. `EnvironmentFile=` has the quotes of a shell and no specifiers.
+//! `Environment=` (see systemd.exec(5)) takes optionally quoted words with C escapes, and expands
+//! specifiers such as `%H`. `EnvironmentFile=` uses shell quoting, and expands no specifiers.
 
 /// Maximum length of an assignment `NAME=VALUE`, in bytes: the kernel does not pass on a longer one (execve(2),
 /// `MAX_ARG_STRLEN`), and the service would not start.
@@ -13,7 +13,7 @@ pub enum UnfitValue {
     /// The value contains a NUL byte, which would terminate it.
     #[error("contains a NUL byte")]
     Nul,
-    /// The value contains a Unicode noncharacter, which makes systemd ignore it.
+    /// The value contains a Unicode noncharacter, such as U+FFFE. systemd would ignore the value.
     #[error("contains the noncharacter U+{:04X}, and systemd ignores such values", u32::from(*.0))]
     Noncharacter(char),
     /// The assignment `NAME=VALUE` is longer than the kernel allows.

@@ -10,7 +10,8 @@ use crate::config::values::has_specifier;
 /// The placeholder that `--validate` uses as both host name and machine ID. It cannot be a real machine ID.
 pub(super) const EXAMPLE: &str = "example";
 
-/// Replaces the specifiers in the addresses and URLs of `coreos.etcd` and `coreos.etcd2`.
+/// Expands the systemd specifiers `%H` and `%m` in the addresses and URLs of `coreos.etcd` and
+/// `coreos.etcd2`.
 pub(super) fn expand(
     document: &mut Node,
     hostname: Option<&str>,
@@ -56,7 +57,8 @@ pub(super) fn expand(
 }
 
 /// Sets the member's `name` to the first name in `initial-cluster`, if `name` contains a specifier
-/// such as `%H`. `--validate` needs this because its example host is not in that list.
+/// such as `%H`. `--validate` would otherwise expand the specifier for a placeholder host, which is
+/// not in `initial-cluster`.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list

@@ -54,8 +54,9 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
     replaced
 }
 
-/// Substitutes the addresses and parses the YAML. If the original text fails to parse too, its errors are reported
-/// instead, so that positions match the user's file.
+/// Replaces address variables such as `$private_ipv4`, and parses the result as YAML. If neither
+/// the result nor the original text parses, reports the original's errors, whose positions match
+/// the user's file.
 pub(super) fn read_nodes(
     written: &str,
     addresses: &Addresses,
@@ -77,10 +78,9 @@ pub(super) fn read_nodes(
 
 pub(super) const HOSTNAME: &str = "$hostname";
 
-/// The variable for the name of the host as one DNS label.
+/// The variable that expands to the host's name, in the form of a single DNS label.
 pub(super) const HOST_LABEL: &str = "$hostlabel";
 
-/// Replaces `$hostname` in `value` with the host name.
 pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOSTNAME, hostname)
 }

@@ -22,7 +22,7 @@ const TEXT_BYTES_MAX: u64 = 1 << 20;
 /// A UID and a GID. `None` leaves that ID unchanged.
 pub(super) type Ids = (Option<u32>, Option<u32>);
 
-/// The desired content, mode and owner of a file.
+/// The desired state of a file on disk.
 pub(super) struct FileSpec<'c> {
     pub(super) content: &'c [u8],
     pub(super) mode: u32,
@@ -105,7 +105,6 @@ pub(super) fn read(target: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(content)
 }
 
-/// The outcome of writing a file.
 pub(super) struct Written {
     /// Whether the file's owner could be set.
     pub(super) owned: bool,

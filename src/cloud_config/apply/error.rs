@@ -6,50 +6,53 @@ use std::process::ExitStatus;
 /// An error in applying a plan.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The lock that excludes other runs cannot be taken.
+    /// The lock file that prevents concurrent runs of `etcd-cloudinit` cannot be opened or locked.
     #[error("cannot lock out other runs: {0}")]
     Lock(io::Error),
     /// A path cannot be resolved, or no file can be written there. Nothing was changed.
     #[error("cannot write {path}: {error}")]
     Path {
-        /// The path that failed the check.
+        /// The path at which the plan would have changed a file.
         path: String,
-        /// The underlying I/O error.
+        /// The error from resolving or inspecting the path.
         error: io::Error,
     },
-    /// A file cannot be written.
+    /// Writing a file failed during the run. Unlike with `Path`, earlier steps may already have
+    /// changed the host.
     #[error("cannot write {path}: {error}")]
     Write {
-        /// The path of the file that was being written.
+        /// The absolute path of the file, without the `--root` prefix.
         path: String,
-        /// The underlying I/O error.
+        /// The error from creating the file's directory or from writing the file.
         error: io::Error,
     },
-    /// A file cannot be removed.
+    /// An obsolete file cannot be deleted, such as the file of a hook that the document no longer
+    /// lists.
     #[error("cannot remove {path}: {error}")]
     Remove {
-        /// The path of the file that was being removed.
+        /// The path as seen on the target host, without any `--root` prefix.
         path: String,
-        /// The underlying I/O error.
+        /// The cause, such as a read-only file system.
         error: io::Error,
     },
-    /// A unit cannot be masked.
+    /// The link from a unit file to `/dev/null`, which masks the unit, cannot be created.
     #[error("cannot mask {unit}: {error}")]
     Mask {
-        /// The name of the systemd unit.
+        /// The unit whose file could not be linked to `/dev/null`.
         unit: String,
-        /// The underlying I/O error.
+        /// The error from linking the unit file to `/dev/null`.
         error: io::Error,
     },
-    /// A unit cannot be unmasked.
+    /// The symbolic link or empty file that masks a unit cannot be removed.
     #[error("cannot unmask {unit}: {error}")]
     Unmask {
-        /// The name of the systemd unit.
+        /// The unit's full name, such as `etcd.service`.
         unit: String,
-        /// The underlying I/O error.
+        /// The cause, such as missing write permission for the unit directory.
         error: io::Error,
     },
-    /// The owner of a file cannot be set: the user or group does not exist, or root privileges are missing.
+    /// The owner of a file cannot be set. This does not stop the run, and is only a warning with
+    /// `--root`.
     #[error("cannot set the owner of {path} to {owner}: no such user or group, or not permitted")]
     Owner {
         /// The file or directory whose owner was not set.
@@ -57,28 +60,31 @@ pub enum Error {
         /// The requested owner, in the syntax of chown(1).
         owner: String,
     },
-    /// The SSH keys of a user cannot be added.
+    /// A user's `authorized_keys` file cannot be read or written. The run continues with its other
+    /// steps.
     #[error("cannot add SSH keys of {user}: {error}")]
     Keys {
-        /// The login name of the user.
+        /// The login name of the user whose `authorized_keys` could not be updated.
         user: String,
-        /// The underlying I/O error.
+        /// The error from accessing the user's `.ssh` directory or `authorized_keys` file.
         error: io::Error,
     },
-    /// A command cannot be started, or waited for.
+    /// Spawning a program or waiting for it failed, for example because the program is not
+    /// installed.
     #[error("cannot run {command}: {error}")]
     Start {
         /// The program and its arguments, joined by spaces.
         command: String,
-        /// The underlying I/O error.
+        /// The operating system's error, such as `NotFound` for a missing program.
         error: io::Error,
     },
-    /// A command failed.
+    /// A program such as `systemctl` or `useradd` exited with a nonzero status, or was killed by a
+    /// signal.
     #[error("{command} failed: {status}")]
     Command {
         /// The program and its arguments, joined by spaces.
         command: String,
-        /// The exit status of the failed command.
+        /// The non-zero exit code, or the signal that killed the command.
         status: ExitStatus,
     },
     /// The named unit does not exist on this host, so its commands were skipped.
@@ -87,7 +93,8 @@ pub enum Error {
     /// Writing a progress message or dry-run output failed.
     #[error("cannot print: {0}")]
     Print(io::Error),
-    /// The file that lists the unit commands queued since boot cannot be written.
+    /// Saving the list of systemctl commands queued since boot failed. Later runs read that list to
+    /// avoid repeating them.
     #[error("cannot record the queued commands: {0}")]
     SaveQueued(io::Error),
     /// Some SSH keys, file owners or unit commands could not be applied. The rest of the plan succeeded.

@@ -18,7 +18,7 @@ use crate::host::stderr;
 /// Whether changes are applied or only printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// The running host is changed.
+    /// Files are written and commands are run on the running host.
     Host,
     /// Files are written below the `--root` directory. Commands are printed instead of run.
     Root,
@@ -26,7 +26,8 @@ pub enum Mode {
     Dry,
 }
 
-/// The host, or a directory that is used as its root.
+/// The target to which a plan is applied: this host, or a directory that stands in for its root
+/// file system.
 pub struct Host<'o> {
     pub(super) root: PathBuf,
     pub(super) mode: Mode,
@@ -41,11 +42,12 @@ pub struct Host<'o> {
     lock: Option<lock::RunLock>,
 }
 
-/// Maximum size of a system file that is read, in bytes.
+/// The maximum number of bytes to read from a system file, such as `/etc/hostname`.
 const SYSTEM_FILE_BYTES_MAX: u64 = 16 << 20;
 
 impl<'o> Host<'o> {
-    /// Creates a host whose root directory is `root`. Output is printed to `out`.
+    /// Creates a handle for changing the host whose file system is at `root`. Messages are printed
+    /// to `out`.
     pub fn new(root: &Path, dry_run: bool, out: &'o mut dyn Write) -> Self {
         let is_running = root == Path::new("/");
         let mode = match (dry_run, is_running) {
@@ -262,7 +264,7 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Runs or prints a command.
+    /// Runs a command on the host. In a dry run or with `--root`, prints the command instead.
     ///
     /// # Errors
     ///

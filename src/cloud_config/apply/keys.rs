@@ -18,7 +18,7 @@ use super::disk::{self, Ids};
 use super::root;
 use crate::host::atomic_file::{self, PRIVATE, UNTRUSTED};
 
-/// Maximum size of `authorized_keys`, in bytes.
+/// Maximum size of an existing `authorized_keys` file, in bytes. A larger file is an error.
 const KEYS_BYTES_MAX: u64 = 16 << 20;
 
 const DIRECTORY: &str = ".ssh";
@@ -121,7 +121,8 @@ impl SshDirectory {
     ///
     /// # Errors
     ///
-    /// The file cannot be created, written, renamed or synced. The old one is kept.
+    /// The new file cannot be written or renamed, in which case the old file is kept. Also fails if
+    /// the directory cannot be synced afterwards.
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
         // Use the directory's descriptor rather than a path in /proc, which may not be mounted in a chroot.
         let unlink = || unlinkat(&self.file, disk::TEMPORARY, UnlinkatFlags::NoRemoveDir);
@@ -153,7 +154,8 @@ impl SshDirectory {
     }
 }
 
-/// The open(2) flags for untrusted paths: do not follow symbolic links, and do not block on a FIFO.
+/// The open(2) flags for reading an untrusted path without following a symbolic link or blocking on
+/// a FIFO.
 const READ_FLAGS: OFlag = OFlag::O_RDONLY.union(UNTRUSTED).union(OFlag::O_CLOEXEC);
 
 /// Opens a home directory. Links are followed, because the administrator controls this part of the path.

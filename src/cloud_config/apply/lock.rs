@@ -47,7 +47,8 @@ pub(super) fn take(root: &Path, is_host: bool) -> io::Result<RunLock> {
         open(&directory.join("lock"))?
     } else {
         match take_temporary(root.join(TEMPORARY_FILE)) {
-            // Lock the root directory itself if no lock file can be created in it. Its subdirectories may still be writable.
+            // Lock the `root` directory itself if it is not writable. Do not fail, because the run
+            // may only need to write to subdirectories.
             Err(error)
                 if matches!(
                     error.kind(),

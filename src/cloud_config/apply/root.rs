@@ -1,5 +1,5 @@
-//! Resolves paths below a root directory, so that no symbolic link escapes it. Writes instead use
-//! [`open_target`](crate::host::target::open_target).
+//! Resolves paths below a root directory, without letting symbolic links escape that directory. To
+//! write a file, use `host::target::open_target` instead.
 
 use std::fs;
 use std::io;
@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use crate::host::target::{LINKS_MAX, components};
 
-/// Resolves `path` with `root` as `/`, except for its last component, which may be a symbolic link or not
-/// exist.
+/// Resolves the parent directories of `path`, treating `root` as `/`. The last component is left as
+/// it is, so it may be a symbolic link or missing.
 ///
 /// # Errors
 ///
-/// Too many symbolic links, as in a loop, or one that cannot be read.
+/// There are too many symbolic links, as in a loop, or a link cannot be read.
 pub(super) fn resolve_parent(root: &Path, path: &str) -> io::Result<PathBuf> {
     resolve_links(root, path, Last::Kept)
 }

@@ -24,7 +24,8 @@ pub(super) fn run(command: &Command) -> Result<(), Error> {
     }
 }
 
-/// Splits a `useradd` command into a `useradd` without the hash and a `chpasswd`. Returns `None` if there is no password.
+/// Splits a `useradd` command in two: `useradd` without the password hash, and `chpasswd`, which
+/// reads the hash from stdin. Returns `None` if there is no password.
 fn split_password(command: &Command) -> Option<(Command, Command)> {
     const LOCKED: &str = "*";
     let at = 1 + command.words.iter().position(|word| word == "--password")?;

@@ -206,7 +206,8 @@ impl Host<'_> {
         }
     }
 
-    /// Writes the missing keys of a user. Returns whether the owner could be set.
+    /// Adds a user's missing SSH keys to `authorized_keys`. Returns whether the file ownership
+    /// could be set.
     fn write_keys(&mut self, holder: &KeyHolder) -> io::Result<bool> {
         let directory = keys::SshDirectory::open(&self.root, &holder.home)?;
         let current = match &directory {

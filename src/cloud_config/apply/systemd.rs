@@ -9,7 +9,8 @@ use std::process::{Command, Output, Stdio};
 
 use super::disk::FileSpec;
 
-/// The file of the unit commands queued since boot, with one JSON `[verb, unit]` per line. `/run` is cleared at boot.
+/// The file that records the unit commands queued since boot, with one JSON `[verb, unit]` per
+/// line. It is in `/run`, so that a reboot clears it.
 const QUEUED: &str = "run/etcd-cloudinit/queued";
 
 /// Returns whether a unit is enabled; false if systemd cannot be queried.

@@ -14,7 +14,6 @@ use crate::config::placeholder;
 /// Maximum length of a service name, so that `etcd-announce@NAME.service.d` fits in a file name.
 const NAME_BYTES_MAX: usize = 255 - "etcd-announce@.service.d".len();
 
-/// A service to announce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Announcement {
     /// The name of the service, without `.service`.
@@ -142,7 +141,8 @@ pub(crate) fn is_service_name(name: &str) -> bool {
         && !name.ends_with('@')
 }
 
-/// Warns of trailing comments in the files of `announce.d` that the document writes.
+/// Warns about settings that end in a `#` comment, in each `announce.d` file that the document
+/// writes.
 pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &mut Report) {
     let is_read = |path: &str| path.starts_with(paths::ANNOUNCE_DIRECTORY);
     for file in checked.files.iter().filter(|file| is_read(&file.path)) {

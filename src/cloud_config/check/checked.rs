@@ -12,7 +12,7 @@ use super::users::{KeyHolder, User};
 pub struct Checked {
     /// The host name to set; `None` to keep it.
     pub hostname: Option<String>,
-    /// The host name for `/etc/hosts`; `None` to keep that file.
+    /// The host name to write to `/etc/hosts`, or `None` to leave that file unchanged.
     pub hosts: Option<String>,
     /// The users to create or change.
     pub users: Vec<User>,

@@ -7,7 +7,8 @@ use crate::cloud_config::document::Document;
 use crate::cloud_config::paths;
 use crate::cloud_config::report::{Position, Report};
 
-/// A part of a document that writes a path.
+/// A cloud-config item that writes the file at `path`. It is used to detect two items that write
+/// the same file.
 struct Writer {
     path: String,
     position: Position,

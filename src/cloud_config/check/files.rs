@@ -25,7 +25,7 @@ pub struct File {
     pub path: String,
     /// The decoded and decompressed content.
     pub content: Vec<u8>,
-    /// The Unix permission bits.
+    /// The Unix permission bits; 0644 if the document sets none.
     pub mode: u32,
     /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
@@ -265,7 +265,7 @@ fn find_document_user<'d>(name: &str, document: &'d Document) -> Option<&'d User
     document.users.iter().find(named)
 }
 
-/// Reports each path that has another item of `write_files` as a parent directory.
+/// Reports each `write_files` path that lies below another, such as `/a/b` if `/a` is also a file.
 fn check_nesting(document: &Document, files: &[File], report: &mut Report) {
     let paths: BTreeSet<&str> = files.iter().map(|file| file.path.as_str()).collect();
     for entry in &document.write_files {

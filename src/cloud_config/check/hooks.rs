@@ -11,12 +11,13 @@ use crate::cloud_config::paths;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Position, Report, quoted};
 
-/// The changes to the hooks of a host.
+/// The hook files that applying a cloud-config writes and removes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookChanges {
     /// The hook files to write, one for each hook in the document.
     pub write: Vec<HookFile>,
-    /// The hooks that an earlier run wrote and that are no longer in the document, with their contents.
+    /// The hook files to remove, with their contents. An earlier run wrote them, but the document
+    /// no longer lists them.
     pub remove: Vec<HookFile>,
     /// Whether the host has hook files other than those in `remove`.
     pub has_others: bool,

@@ -30,7 +30,8 @@ pub(super) fn hosts(merged: &Merged, report: &mut Report) -> Option<String> {
     match (manage.value.as_str(), &merged.hostname) {
         ("", _) => None,
         ("localhost", Some(name)) => Some(name.clone()),
-        // Skip the file without an error, because an image may have no host name yet.
+        // Leave `/etc/hosts` alone if there is no host name. This is not an error, because an OS
+        // image may not have a name yet.
         ("localhost", None) => None,
         (other, _) => {
             let message = format!("manage_etc_hosts is {}, expected localhost", quoted(other));

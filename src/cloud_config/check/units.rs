@@ -14,7 +14,7 @@ pub struct Unit {
     pub name: String,
     /// The content of the unit file; `None` to keep an existing file.
     pub content: Option<String>,
-    /// The drop-in files to write for the unit.
+    /// The files to write to the unit's `.d` directory, which override settings of the unit file.
     pub drop_ins: Vec<DropIn>,
     /// Whether to link the unit file to `/dev/null`, so that the unit cannot start.
     pub mask: bool,
@@ -55,7 +55,7 @@ impl Unit {
 pub struct DropIn {
     /// The file name within the unit's `.d` directory.
     pub name: String,
-    /// The text of the drop-in file.
+    /// The unit settings in systemd's syntax, copied from the document.
     pub content: String,
 }
 
@@ -68,13 +68,13 @@ pub enum Verb {
     Stop,
     /// Restart the unit; start it if it is not running.
     Restart,
-    /// Reload the configuration of the unit.
+    /// Ask the running service to reread its own configuration, without a restart.
     Reload,
     /// Restart the unit if it is running.
     TryRestart,
     /// Reload the unit if it supports that, otherwise restart it.
     ReloadOrRestart,
-    /// If the unit is running, reload it, or restart it if it does not support reloading.
+    /// Like `ReloadOrRestart`, but do nothing if the unit is not running.
     ReloadOrTryRestart,
 }
 
@@ -115,7 +115,8 @@ impl Verb {
         }
     }
 
-    /// Returns whether this command can start the unit, which fails if the unit is masked.
+    /// Returns whether this command can start a stopped unit. Such a command fails on a masked
+    /// unit.
     fn is_start(self) -> bool {
         match self {
             Self::Start | Self::Restart | Self::ReloadOrRestart => true,
@@ -179,7 +180,8 @@ pub(super) fn check(units: &[document::Unit], report: &mut Report) -> Vec<Unit> 
     checked.into_iter().map(|(unit, _)| unit).collect()
 }
 
-/// Warns of a unit that is listed more than once. All items are applied, but it is probably not intended.
+/// Warns of a unit that is listed more than once. All of its items are applied, but the duplication
+/// is probably a mistake.
 fn report_duplicates(checked: &[(Unit, &document::Unit)], report: &mut Report) {
     let mut lines: BTreeMap<&str, usize> = BTreeMap::new();
     for (unit, written) in checked {

@@ -8,12 +8,12 @@ use crate::cloud_config::report::{Position, Report, quoted};
 /// A user to create or change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
-    /// The login name.
+    /// The login name: at most 32 letters, digits, `-`, `_`, `.` and `$`.
     pub name: String,
     /// Whether the user already exists on the host. If so, the useradd(8) options are ignored, and
     /// only the password is updated.
     pub exists: bool,
-    /// The password hash.
+    /// The hashed password, in the format of `/etc/shadow`.
     pub password: Option<String>,
     /// The user's item in the document, which supplies the remaining options of useradd(8).
     pub details: document::User,
@@ -22,7 +22,7 @@ pub struct User {
 /// A user who gets SSH keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyHolder {
-    /// The login name.
+    /// The login name, such as `core`.
     pub user: String,
     /// The home directory, below which `.ssh/authorized_keys` is written.
     pub home: String,
@@ -30,7 +30,8 @@ pub struct KeyHolder {
     pub keys: Vec<String>,
 }
 
-/// Checks the users. If one is listed more than once, the last password and all keys are used.
+/// Validates the document's users. A user who is listed several times gets the last password, and
+/// the SSH keys of all entries.
 pub(super) fn check(
     users: &[document::User],
     accounts: &Accounts,
@@ -60,7 +61,8 @@ pub(super) fn check(
 
 /// Reports groups that useradd(8) would reject because they neither exist nor are created with an earlier user.
 fn check_groups(user: &User, before: &[User], accounts: &Accounts, report: &mut Report) {
-    // Skip existing users, whose groups are not changed, and runs such as --validate that do not know the host's groups.
+    // Skip an existing user, because its groups are not changed. Also skip the check if the host's
+    // groups are unknown, as with `--validate`.
     if user.exists || !accounts.are_known() {
         return;
     }

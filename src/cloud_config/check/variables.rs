@@ -68,8 +68,8 @@ fn check_window(locksmith: &Variables, report: &mut Report) {
     }
 }
 
-/// Adds a note if the host joins through `peers` without a peer secret or another way to authorize the join.
-/// This is not an error, because the image may already contain the secret.
+/// Adds a note if the host joins through `peers` without a peer secret or another way to authorize
+/// the join. This is not an error, because the host's OS image may already contain the secret.
 fn note_missing_join_auth(document: &Document, report: &mut Report) {
     let values = &document.etcd.values;
     let is_set = |name: &&str| {
@@ -154,7 +154,8 @@ fn check_etcd(document: &Document, report: &mut Report) {
         report.no_start(directory.position, message);
     }
 
-    // Skip the sandbox checks if the document replaces etcd.service, because its unit may have no sandbox.
+    // Skip the checks against systemd's sandboxing if the document replaces `etcd.service`, because
+    // the replacement may have no sandbox.
     let is_replaced = |unit: &Unit| {
         let is_etcd = unit
             .name

@@ -9,7 +9,7 @@ use crate::util::duration::{self, Unit};
 
 use super::Variables;
 
-/// An item of `announce`.
+/// An item of `coreos.announce`, before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Announcement {
     /// The position of the item's first line in the document.

@@ -19,7 +19,8 @@ pub(in crate::cloud_config) type Credentials = BTreeMap<&'static str, Located<St
 /// The keys of `coreos.etcd` that become credentials instead of environment variables.
 pub(super) const KEYS: [&str; 2] = ["secret", "join_token"];
 
-/// Reads `secret` or `join-token`. An invalid value is kept, so that etcd's status shows why it refuses to start.
+/// Reads `secret` or `join-token` into `credentials`. An invalid value is stored too, so that the
+/// daemon refuses to start and its status shows why.
 pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
     let what = format!("coreos.etcd.{}", entry.written);
     let is_secret = entry.name == "secret";

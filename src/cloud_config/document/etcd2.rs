@@ -140,7 +140,8 @@ fn report_without_effect(values: &Values, report: &mut Report) {
     }
 }
 
-/// Sets the CA files of the client and peer ports. Ambiguous combinations are passed on for the daemon to validate.
+/// Translates etcd 2's CA options for the client and peer ports. An ambiguous combination, such as
+/// `ca-file` with `trusted-ca-file`, is left for the daemon to validate.
 fn set_authorities(values: &Values, variables: &mut Variables, report: &mut Report) {
     for port in ["", "peer_"] {
         let find = |name: &str| {
@@ -179,7 +180,8 @@ fn set_authorities(values: &Values, variables: &mut Variables, report: &mut Repo
     }
 }
 
-/// Sets the advertised addresses and the listen addresses.
+/// Translates the advertised and listen URLs of `coreos.etcd2` into the daemon's address variables,
+/// such as `ETCD_ADDR`.
 fn set_addresses(values: &Values, variables: &mut Variables) {
     for (advertised, listen, port, addr, bind_addr) in [
         (
@@ -255,8 +257,8 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
 
 /// Validates `initial-cluster-state`, whose value `existing` forbids creating a new cluster.
 ///
-/// The daemon needs that value only with discovery. Otherwise, the `ETCD_PEERS` list derived from
-/// `initial-cluster` already prevents a new cluster.
+/// Passes `existing` to the daemon only if discovery is used. Without discovery, the `ETCD_PEERS`
+/// list derived from `initial-cluster` already prevents a new cluster.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {

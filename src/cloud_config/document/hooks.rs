@@ -11,12 +11,12 @@ use crate::yaml::report::{Position, Report, quoted};
 /// The security settings that must never be ignored: without them a command runs as root, or a file is world-readable.
 const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
-/// An item of `exec-watch`.
+/// A hook defined by one item of the document's `coreos.exec-watch` list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hook {
     /// The position of the item's first line in the document.
     pub position: Position,
-    /// The name of the hook and of its file.
+    /// The hook's name. Its file is called `<name>.yaml`.
     pub name: Option<Located<String>>,
     /// The settings as (hook file key, value) pairs. If a key is repeated, the last value wins.
     pub settings: Vec<(&'static str, Setting)>,
@@ -166,7 +166,9 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // Treat an unquoted mode without a leading zero as a decimal number, so that the schema rejects it.
+            // Pass an unquoted mode without a leading zero, such as `644`, on as a number, so that
+            // the hook's schema rejects it. YAML reads it as decimal, although a file mode is
+            // octal.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);

@@ -59,7 +59,8 @@ fn read_settings(section: &Node) -> Option<(&str, Vec<&str>)> {
     Some((api, prefixes))
 }
 
-/// Reports a `hooks-from` that is indented too little or too much. The host would otherwise start without its services.
+/// Reports a wrongly indented `hooks-from` as an error, because ignoring it would let the host
+/// start without its services.
 pub(super) fn report_misplaced(root: &Node, report: &mut Report) {
     let etcd = root.get("coreos").and_then(|coreos| coreos.get("etcd"));
 

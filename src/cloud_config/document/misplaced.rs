@@ -108,8 +108,8 @@ impl Search<'_> {
         match section.name.as_str() {
             // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
-            // Search `etcd2` too, because the whole section is ignored if `coreos.etcd` exists.
-            // Its certificate options are checked separately, in `refuse_ignored_tls`.
+            // Search `etcd2` too: it is ignored if `coreos.etcd` exists, so its security settings
+            // would be lost. `refuse_ignored_tls` checks the certificate options separately.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {
@@ -135,7 +135,8 @@ impl Search<'_> {
     }
 
     fn search(&mut self, node: &Node) {
-        // Skip `environment`, because a hook's variables may be named like security settings.
+        // Skip a hook's `environment`, because its variables have arbitrary names and could be
+        // mistaken for misplaced security settings.
         for entry in node
             .nested_entries()
             .iter()
@@ -147,7 +148,8 @@ impl Search<'_> {
     }
 
     fn check_key(&mut self, entry: &Entry<'_>) {
-        // Accept a setting that also appears in the right place, because it may be the anchor of a YAML alias.
+        // Accept a misplaced setting if it also appears in the right place, because the misplaced
+        // copy may only define a YAML anchor.
         let is_read = || {
             self.options.iter().any(|option| {
                 option.name == entry.name && option.value.scalar() == entry.value.scalar()

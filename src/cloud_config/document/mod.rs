@@ -1,7 +1,8 @@
-//! Parses the sections of a cloud-config. Values are checked for their type here, and validated further in `check`.
+//! Parses the sections of a cloud-config. Values are checked for their type here, and validated
+//! further in `check`.
 //!
-//! A value of the wrong type and an unknown key are ignored with a warning; the rest is used. A security setting is
-//! never ignored.
+//! Unknown keys and values of the wrong type are skipped with a warning. In a security setting,
+//! such a mistake is an error.
 
 mod announce;
 mod credentials;
@@ -34,7 +35,7 @@ use crate::config::nearest::nearest;
 /// A parsed cloud-config, before defaults are merged in and values are validated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Document {
-    /// The host name to set.
+    /// The host name to set. It takes precedence over the name in the cloud provider's metadata.
     pub hostname: Option<Located<String>>,
     /// The policy for `/etc/hosts`. The only supported value is `localhost`.
     pub manage_etc_hosts: Option<Located<String>>,
@@ -44,8 +45,8 @@ pub struct Document {
     pub users: Vec<User>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
-    /// The paths in `write_files`. Set only if `--sections` excludes that section, so that
-    /// cloud-init is expected to write the files.
+    /// The paths in `write_files` that cloud-init is expected to write. Empty unless `--sections`
+    /// excludes `write_files`.
     pub(super) foreign_files: Vec<Located<String>>,
     /// The daemon's variables, from `coreos.etcd` or translated from `coreos.etcd2`.
     pub etcd: Variables,
@@ -73,7 +74,7 @@ pub struct Document {
     pub(super) announcements: Option<Vec<Announcement>>,
 }
 
-/// The sections at the top level of a document.
+/// The known top-level keys of a cloud-config.
 const TOP: &[&str] = &[
     "coreos",
     "hostname",
@@ -83,7 +84,8 @@ const TOP: &[&str] = &[
     "write_files",
 ];
 
-/// Common sections of cloud-init, which may read the same document.
+/// Common cloud-config sections that only cloud-init applies. They may appear because cloud-init
+/// can read the same document.
 const CLOUD_INIT: &str = "ansible apt bootcmd ca_certs chef chpasswd disable_root disk_setup final_message fqdn fs_setup \
     groups growpart keyboard locale manage_resolv_conf merge_how mounts ntp output package_reboot_if_required \
     package_update package_upgrade packages password phone_home power_state preserve_hostname puppet resize_rootfs \

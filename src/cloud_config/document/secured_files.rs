@@ -41,8 +41,8 @@ pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
     check_paths(root, root, &list_paths(root), report);
 }
 
-/// Reports the credentials that cloud-init should have written but that are missing. This applies only before a member's
-/// first start, because an operator may remove credentials later.
+/// Reports missing credential files that cloud-init should have written. Checks only before a
+/// member's first start, because an operator may remove credentials later.
 pub(in crate::cloud_config) fn check_written(
     document: &Document,
     read_file: &dyn Fn(&str) -> Option<String>,
@@ -62,7 +62,8 @@ pub(in crate::cloud_config) fn check_written(
     let is_worker =
         option("ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
 
-    // Check only a booted host, because cloud-init has not run during validation or an image build.
+    // Skip the check unless the host has booted. During validation or an image build, cloud-init
+    // has not written the files yet.
     let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
     if has_data || is_worker || !is_booted {
         return;
@@ -172,7 +173,8 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
     }
 }
 
-/// Returns the etcd configuration or credential file that a `path` entry names. A credential's path may contain one typo.
+/// Returns the path of the etcd configuration or credential file that the `path` entry refers to,
+/// if any. A credential's path is recognized even with one typo.
 fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,

@@ -3,7 +3,7 @@
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};
 
-/// An item of `units`.
+/// An item of `coreos.units`, before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
     /// The position of the item's first line in the document.
@@ -24,14 +24,14 @@ pub struct Unit {
     pub command: Option<Located<String>>,
 }
 
-/// An item of `drop-ins`.
+/// An item of a unit's `drop-ins` list, before validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DropIn {
     /// The position of the item's first line in the document.
     pub position: Position,
     /// The file name within the unit's `.d` directory.
     pub name: Option<Located<String>>,
-    /// The text of the drop-in file.
+    /// The settings that extend or override the unit, in systemd's unit file syntax.
     pub content: String,
 }
 

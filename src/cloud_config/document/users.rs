@@ -8,25 +8,25 @@ use crate::cloud_config::report::{Position, Report};
 pub struct User {
     /// The position of the item's first line in the document.
     pub position: Position,
-    /// The login name.
+    /// The login name, such as `core`; `None` if the item gives none.
     pub name: Option<Located<String>>,
-    /// The password hash.
+    /// The `passwd` setting: a password hash in the format of `/etc/shadow`.
     pub password: Option<String>,
     /// The public keys to add to the user's `authorized_keys`.
     pub ssh_authorized_keys: Vec<Located<String>>,
-    /// The full name.
+    /// The user's full name, for the comment (GECOS) field of `/etc/passwd`.
     pub gecos: Option<String>,
     /// The home directory, or `None` for the default of useradd(8).
     pub home: Option<Located<String>>,
-    /// Whether to skip creating the home directory.
+    /// Whether to pass `--no-create-home` to useradd(8) when the user is created.
     pub no_create_home: bool,
     /// The name or GID of the user's primary group.
     pub primary_group: Option<String>,
-    /// Supplementary groups.
+    /// The supplementary groups, passed to `useradd --groups`.
     pub groups: Vec<Located<String>>,
     /// Whether to skip creating a group named after the user.
     pub no_user_group: bool,
-    /// Whether to create a system account.
+    /// Whether to pass `--system` to useradd(8), which creates an account for a service.
     pub system: bool,
     /// Whether to leave the user out of the lastlog and faillog databases.
     pub no_log_init: bool,

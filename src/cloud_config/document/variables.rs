@@ -23,7 +23,7 @@ pub struct Variable {
 /// The environment variables that one section, such as `coreos.etcd`, sets for its service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Variables {
-    /// The variables by environment variable name.
+    /// The variables, keyed by names such as `ETCD_NAME`.
     pub values: BTreeMap<String, Variable>,
     /// Whether the section has any value, valid or not.
     pub is_set: bool,
@@ -38,9 +38,9 @@ pub(super) enum Kind {
     List,
     Bool,
     Integer,
-    /// A number, possibly with a fraction, or a duration.
+    /// A number of seconds, possibly with a fraction, or a duration with a unit.
     Seconds,
-    /// An integer, or a duration.
+    /// A whole number of milliseconds, or a duration with a unit.
     Milliseconds,
 }
 
@@ -85,7 +85,8 @@ const FLEET: &[&str] = &[
     "verbosity",
 ];
 
-/// The options of flannel (key, variable), in the order of the file they are written to.
+/// The options of flannel, as (cloud-config key, environment variable). The variables are written
+/// in this order.
 pub const FLANNEL: &[(&str, &str)] = &[
     ("etcd_endpoints", "FLANNELD_ETCD_ENDPOINTS"),
     ("etcd_cafile", "FLANNELD_ETCD_CAFILE"),
@@ -252,8 +253,8 @@ pub(super) fn fleet(node: &Node, variables: &mut Variables, report: &mut Report)
     }
 }
 
-/// Returns the first systemd specifier in `text`, such as `%H`. Old documents may rely on specifiers, because
-/// coreos-cloudinit did not escape them.
+/// Returns the first systemd specifier in `text`, such as `%H`. Old cloud-configs may expect
+/// systemd to expand specifiers, because coreos-cloudinit did not escape them.
 fn find_specifier(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some(at) = rest.find('%') {
@@ -305,7 +306,8 @@ impl Variables {
     }
 }
 
-/// Lists the keys of `coreos.etcd`, which are the daemon's variables in lower case and without `ETCD_`.
+/// Lists the keys allowed in `coreos.etcd`: the names of the daemon's environment variables, in
+/// lower case and without `ETCD_`.
 fn etcd_options() -> Vec<EtcdOption> {
     let of_option = |option: &'static OptionSpec| {
         option.variables.iter().map(|variable| EtcdOption {

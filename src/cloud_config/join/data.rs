@@ -25,7 +25,8 @@ const CLUSTER_OPTIONS: [&str; 4] = [
     "ETCD_PEERS_FILE",
 ];
 
-/// A conflict between a document and the data of the host.
+/// A reason why the cloud-config cannot be applied, given what the host's etcd data directory
+/// already holds.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::cloud_config) enum Conflict {
     #[error(
@@ -73,7 +74,8 @@ pub(super) fn check(
         });
     }
 
-    // Accept a name with a specifier such as %H, because the daemon then keeps its stored name.
+    // Refuse to rename the member. A name with a specifier such as `%H` is accepted, because the
+    // daemon then keeps its stored name.
     match get(next, NAME) {
         Some(wanted) if wanted != member.name && !wanted.contains('%') => Err(Conflict::Renamed {
             stored: member.name,

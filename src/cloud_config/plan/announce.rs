@@ -1,7 +1,7 @@
 //! Plans one instance of `etcd-announce@.service` for each item of `coreos.announce`.
 //!
-//! Their files are all in `/run`, like etcd's options, so that an address from the previous boot is
-//! never announced.
+//! The announcers' files are written to `/run`, like etcd's options. `/run` is cleared at boot, so
+//! an address from the previous boot is never announced.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,11 @@ pub(crate) struct Announcements<'a> {
 }
 
 impl Plan {
-    /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the items of `coreos.units`.
+    /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the
+    /// items of `coreos.units`.
     ///
-    /// A service is added to the `ANNOUNCE_RECORD` file before its announcer's files are written, and dropped from it only
-    /// after they are removed. An interrupted run therefore leaves no untracked files.
+    /// The `ANNOUNCE_RECORD` file lists a service before its announcer's files are written, and
+    /// until those files have been removed. An interrupted run therefore leaves no untracked files.
     pub(super) fn add_announcements(&mut self, announcements: &Announcements<'_>, units: &[Unit]) {
         let Announcements { wanted, earlier } = announcements;
         let is_wanted = |name: &String| wanted.iter().any(|item| item.name == *name);

@@ -80,8 +80,9 @@ impl Plan {
         }
     }
 
-    /// Updates the on-disk copy of the cloud-config that is `embedded` in the user-data, because
-    /// cloud-init writes that file only once. A copy that was edited or removed is left alone.
+    /// Updates the on-disk copy of the cloud-config to match `embedded`, the version in the
+    /// user-data. This is needed because cloud-init writes the copy only once. A copy that was
+    /// edited or removed is left alone.
     pub(in crate::cloud_config) fn update_copy(
         &mut self,
         embedded: &str,
@@ -124,8 +125,8 @@ impl Plan {
     }
 }
 
-/// Decides whether to remove the credential `name`. Returns a position in `coreos.etcd` for any
-/// warning about the removal, or `None` to keep the credential.
+/// Returns `Some` if the credential `name` must be removed, and `None` if it must be kept. The
+/// position is the place in `coreos.etcd` at which to report any warning about the removal.
 ///
 /// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator
 /// may take the secret out of the user-data after the first boot.

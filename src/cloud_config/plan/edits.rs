@@ -13,7 +13,8 @@ use crate::cloud_config::paths::{self, FILE_RECORD, HOOK_DIRECTORY};
 use crate::cloud_config::report::{Position, Report};
 
 impl Plan {
-    /// Drops the writes that would overwrite a local edit, unless the document has changed the same file.
+    /// Removes the planned writes that would overwrite a hook file or template that was edited on
+    /// the host. A write is kept if the cloud-config's version of that file has changed too.
     pub(in crate::cloud_config) fn keep_edits(
         &mut self,
         checked: &Checked,
@@ -59,8 +60,9 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // Keep the local edit, because the document's version has not changed. Also keep a `write_files` file whose
-                // earlier content is unknown: releases before 0.3.0 did not record what they wrote.
+                // Keep the local edit if the document's version of the file has not changed. Also
+                // keep a `write_files` file with no recorded content, because releases older than
+                // 0.3.0 did not record what they wrote.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

@@ -11,7 +11,7 @@ use crate::cloud_config::quote;
 pub(super) const FLANNELD: &str = "flanneld.service";
 
 impl Plan {
-    /// Writes `/etc/hosts`, the items of `write_files` and the options of flannel.
+    /// Adds the steps that write `/etc/hosts`, the items of `write_files` and flannel's options.
     pub(super) fn add_files(&mut self, checked: &Checked) {
         if let Some(name) = &checked.hosts {
             let content = format!("127.0.0.1 {name}\n");

@@ -62,9 +62,10 @@ impl Plan {
         self.queue_hook_services(hooks);
     }
 
-    /// Writes the opt-in file for `coreos.hooks-from`, or removes an opt-in file that an earlier document generated.
+    /// Writes the file that tells this host to load hooks from keys (`coreos.hooks-from`). If the
+    /// document lacks that setting, removes the file that an earlier document generated.
     ///
-    /// `etcd-hooks.service` is not restarted, because it reloads the opt-in file automatically.
+    /// `etcd-hooks.service` is not restarted, because it reloads the file automatically.
     pub(in crate::cloud_config) fn add_hooks_from(
         &mut self,
         document: &Document,
@@ -103,7 +104,8 @@ impl Plan {
         }
     }
 
-    /// Starts `etcd-hooks.service` even without local hooks, unless `coreos.units` masks it or gives it a command.
+    /// Starts `etcd-hooks.service` even if the host has no local hooks. Does nothing if
+    /// `coreos.units` masks that unit or sets a `command` for it.
     fn keep_hook_service_running(&mut self, document: &Document) {
         let has_command = document.units.iter().any(|unit| {
             let is_service = unit

@@ -28,7 +28,8 @@ pub fn plan(checked: &Checked, accounts: &Accounts) -> Plan {
     plan_with(checked, None, accounts, &BTreeMap::new())
 }
 
-/// Plans a validated document and its announcements. If `announcements` is `None`, existing ones are left alone.
+/// Builds the plan that applies a validated document. If `announcements` is `None`, the host's
+/// existing announcements are left alone.
 pub(super) fn plan_with(
     checked: &Checked,
     announcements: Option<&Announcements<'_>>,

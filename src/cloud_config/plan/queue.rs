@@ -8,11 +8,13 @@ use crate::cloud_config::check::Verb;
 /// The inputs for choosing systemctl commands: which files this run has changed, and the current state of the units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Units whose files changed.
+    /// The names of the units whose files this run has changed. A running unit among them is
+    /// restarted instead of started.
     pub changed: BTreeSet<String>,
     /// Whether systemd has to reload its unit files.
     pub reload: bool,
-    /// Whether systemd-networkd has to be restarted.
+    /// Whether systemd-networkd has to be restarted, because one of its configuration files has
+    /// changed.
     pub network: bool,
     /// Units that are running or starting.
     pub active: BTreeSet<String>,
@@ -47,8 +49,8 @@ impl Changes {
 pub struct Remaining {
     /// The commands, in order.
     pub commands: Vec<Command>,
-    /// The `(verb, unit)` pairs to record as queued, each with its index in `commands`.
-    /// The index is `None` if an earlier run already queued the pair.
+    /// The systemctl commands to record as queued since boot, as `(verb, unit)`. Each comes with
+    /// its index in `commands`, or with `None` if an earlier run already queued it.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 
@@ -62,11 +64,11 @@ impl Remaining {
     }
 }
 
-/// Returns the commands that enable, start, stop and restart units, in order.
+/// Returns the systemctl commands that enable, start, stop and restart units, in order.
 ///
-/// The jobs are not waited for, because this program runs before the units that it starts. A running unit
-/// whose files changed is restarted instead of started. A verb that an earlier run queued is not queued again
-/// unless files of the unit changed.
+/// The commands do not wait for their systemd jobs, because systemd orders this program before the
+/// units that it starts. A running unit whose files changed is restarted instead of started. A
+/// command that an earlier run has issued is repeated only if the unit's files changed.
 pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     let mut commands = Vec::new();
     let mut reload = changes.reload;

@@ -3,7 +3,7 @@
 use crate::cloud_config::accounts::Owner;
 use crate::cloud_config::check::{KeyHolder, MODE, Verb};
 
-/// A program and its arguments.
+/// An external command, such as useradd(8), that is run to apply a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The program, followed by its arguments.
@@ -36,7 +36,7 @@ pub struct File {
     pub path: String,
     /// The complete new content, already decoded.
     pub content: Vec<u8>,
-    /// The Unix permission bits.
+    /// The Unix permission bits, such as `0o644`.
     pub mode: u32,
     /// The file's owner; `None` for the user who runs the program.
     pub owner: Option<Owner>,
@@ -53,7 +53,7 @@ pub enum Notify {
     UnitFile(String),
     /// The named service reads the file at startup. No `daemon-reload` is needed.
     Service(String),
-    /// The file configures systemd-networkd; systemd has to reload its unit files.
+    /// The file configures systemd-networkd, which is restarted after a `daemon-reload`.
     Networkd,
 }
 
@@ -77,14 +77,15 @@ pub enum Step {
     },
     /// Mask a unit: link its unit file to `/dev/null`.
     Mask {
-        /// The path at which to create the link.
+        /// The path of the unit file, which becomes the link.
         path: String,
         /// The full unit name, such as `etcd.service`.
         unit: String,
     },
     /// Unmask a unit: remove its unit file if it is a link to `/dev/null` or empty.
     Unmask {
-        /// The path of the unit file.
+        /// The path of the unit file. It is below `/run`, because only units with `runtime: true`
+        /// are unmasked.
         path: String,
         /// The full unit name, such as `etcd.service`.
         unit: String,
@@ -109,11 +110,12 @@ impl Step {
 pub struct Service {
     /// The unit name to pass to systemctl.
     pub unit: String,
-    /// The command in the document; `None` to restart the unit if it is running and its files changed.
+    /// The unit's `command` from the cloud-config, such as `start`. With `None`, the unit is
+    /// restarted only if it is running and its files changed.
     pub verb: Option<Verb>,
 }
 
-/// A unit to enable.
+/// A planned run of `systemctl enable` for one unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enable {
     /// The unit name to pass to `systemctl enable`.
@@ -155,12 +157,14 @@ impl Plan {
         });
     }
 
-    /// Restarts a unit if it is running and its files changed, unless the document lists the unit.
+    /// Plans a restart of `unit` in case it is running and its files change. Does nothing if the
+    /// cloud-config lists the unit itself.
     pub(super) fn restart_if_changed(&mut self, unit: &str) {
         self.queue_unless_listed(String::from(unit), None);
     }
 
-    /// Queues a command for a unit unless the document lists the unit.
+    /// Queues the systemctl command `verb` for `unit`, unless the unit is already queued, for
+    /// example because `coreos.units` lists it.
     pub(super) fn queue_unless_listed(&mut self, unit: String, verb: Option<Verb>) {
         if !self.services.iter().any(|service| service.unit == unit) {
             self.services.push(Service { unit, verb });

@@ -56,7 +56,7 @@ impl Plan {
         }
     }
 
-    /// Adds a drop-in for each service that sets the service's environment variables.
+    /// Adds one systemd drop-in per service, to set the service's environment variables.
     pub(super) fn add_environments(
         &mut self,
         environments: &BTreeMap<&'static str, BTreeMap<String, String>>,

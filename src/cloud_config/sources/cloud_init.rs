@@ -31,7 +31,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 
     let (path, bytes) = match (read("user-data.txt")?, read("cloud-config.txt")?) {
         (None, None) => return Err(SourceError::NoUserData(directory)),
-        // Fall back to the original, because an empty cloud-config.txt means that cloud-init recognized no cloud-config.
+        // Fall back to the raw `user-data.txt`, because an empty `cloud-config.txt` means that
+        // cloud-init recognized no cloud-config in it.
         (Some((path, given)), Some((_, merged))) if merged.is_empty() => {
             (path, is_meant_as_document(&given).then_some(given))
         }

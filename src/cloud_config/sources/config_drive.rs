@@ -9,7 +9,8 @@ use super::loaded::{Loaded, read, read_if_exists};
 use super::metadata::{find_addresses, from_network_data, read_json};
 use crate::cloud_config::merge::Metadata;
 
-/// Loads the document and the metadata of a config drive, which may be mounted below `root`.
+/// Loads the document and the metadata of the config drive mounted at `directory`. Looks for
+/// `directory` below `root` first, and otherwise uses the path as given.
 ///
 /// # Errors
 ///

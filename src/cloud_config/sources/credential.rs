@@ -1,5 +1,5 @@
-//! Loads the cloud-config from a systemd credential, or from cloud-init's user-data if the
-//! credential is missing or is only a copy.
+//! Loads the cloud-config from a systemd credential. Uses cloud-init's user-data instead if the
+//! credential is missing, or is an unedited copy of the document in the user-data.
 
 use std::path::Path;
 
@@ -61,8 +61,11 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     })
 }
 
-/// Returns whether the user-data has either a top-level `coreos` section or an embedded document, but not both.
-/// If an operator has cleared the user-data, this returns false, so that the host keeps its stored document.
+/// Returns whether the user-data configures etcd in exactly one place: a top-level `coreos`
+/// section, or a document embedded in `write_files`.
+///
+/// Returns false if an operator has cleared the user-data, so that the host keeps its stored
+/// document.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {
@@ -70,6 +73,7 @@ fn has_one_document(user_data: &Loaded) -> bool {
     }
 
     let text = String::from_utf8_lossy(bytes);
-    // Count a malformed `write_files` item too, so that the user-data is parsed and the typo is reported.
+    // Also return true if the document seems to be embedded in a malformed `write_files` item. The
+    // user-data is then parsed, which reports the mistake.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

@@ -6,35 +6,37 @@ use std::path::PathBuf;
 use crate::client;
 use crate::cluster::InvalidAddress;
 
-/// An error in loading a document.
+/// An error in fetching the cloud-config or its metadata, for example from a file, a URL or a
+/// config drive.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// A file cannot be opened or read.
+    /// A local source cannot be read, such as the document's file, a config drive or cloud-init's
+    /// user-data.
     #[error("cannot read {path}: {error}")]
     Read {
-        /// The path of the unreadable file.
+        /// The file that was being loaded, such as the cloud-config or cloud-init's user-data.
         path: PathBuf,
-        /// The underlying I/O error.
+        /// The cause, such as a denied permission.
         error: io::Error,
     },
     /// The metadata of a config drive is not JSON.
     #[error("{path} is not valid JSON: {error}")]
     Json {
-        /// The path of the metadata file.
+        /// The file that failed to parse, such as the drive's `meta_data.json`.
         path: PathBuf,
-        /// The JSON parser's error.
+        /// The syntax error, with its line and column.
         error: serde_json::Error,
     },
     /// cloud-init has stored no user-data in this directory.
     #[error("no user-data of cloud-init in {0}")]
     NoUserData(PathBuf),
-    /// A URL does not begin with `http://` or `https://`.
+    /// The URL to download the document from has no scheme, or an unsupported scheme such as `ftp`.
     #[error("{url}: expected http:// or https://")]
     Scheme {
         /// The rejected URL, as it was given.
         url: String,
     },
-    /// A URL has a user name or password, which cannot be sent.
+    /// A URL contains credentials, as in `https://user:password@host/`.
     #[error("{url}: user name and password are not supported; remove them from the URL")]
     Credentials {
         /// The URL with the user name and password redacted.
@@ -53,10 +55,11 @@ pub enum SourceError {
     Address {
         /// The URL without its path.
         url: String,
-        /// The reason why the host or port is invalid.
+        /// The defect in the host or port, with an example of a valid address.
         error: InvalidAddress,
     },
-    /// The runtime for the HTTP client cannot be started.
+    /// The Tokio runtime for the download cannot be created, for example because the process has
+    /// run out of file descriptors.
     #[error("cannot start the HTTP client: {0}")]
     Runtime(io::Error),
     /// The server did not respond.
@@ -64,10 +67,10 @@ pub enum SourceError {
     Fetch {
         /// The document's full URL, as the user gave it.
         url: String,
-        /// The HTTP client's error.
+        /// The cause, such as a refused connection or a timeout.
         error: client::Error,
     },
-    /// The server responded with an error.
+    /// The HTTP server was reached, but responded with an error status instead of the document.
     #[error("cannot fetch {url}: the response status is {status}")]
     Status {
         /// The document's full URL, as the user gave it.
@@ -75,7 +78,7 @@ pub enum SourceError {
         /// The HTTP status code, such as 404.
         status: u16,
     },
-    /// The last of several attempts failed.
+    /// Every download attempt failed, and the retry limit was reached.
     #[error("{error}; gave up after {attempts} attempts")]
     GaveUp {
         /// The number of requests made, including the first.

@@ -1,4 +1,4 @@
-//! The result of loading a document, and size-limited file reads.
+//! Defines the result of loading a cloud-config document, and reads files up to a size limit.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -82,7 +82,8 @@ fn attributes(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Reads a JSON file; null if it is missing or, as with some providers, empty.
+/// Reads a JSON file. Returns JSON null if the file is missing, or if it is empty, as some cloud
+/// providers leave it.
 pub(super) fn read_json(path: &Path) -> Result<Value, SourceError> {
     let Some(bytes) = read_if_exists(path)?.filter(|bytes| !bytes.is_empty()) else {
         return Ok(Value::Null);

@@ -19,7 +19,6 @@ const ATTEMPTS_MAX: u32 = 15;
 /// The initial retry delay, which doubles after each failed attempt.
 const DELAY: Duration = Duration::from_millis(100);
 
-/// Maximum delay between two attempts.
 const DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Downloads a document over HTTP or HTTPS, retrying transient failures.

@@ -8,7 +8,6 @@ use std::path::{Component, Path};
 use crate::fleet::history::APPLY_BYTES_MAX;
 use crate::util::user_file;
 
-/// The reason why a `!file` include has failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum IncludeError {
     #[error("a pipe or standard input has no directory; name the keys file itself")]

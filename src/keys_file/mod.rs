@@ -115,7 +115,8 @@ impl KeysFile {
         warnings
     }
 
-    /// Truncates `key` after its first hidden component (starting with `_`) below the prefix. Returns `None` if it has none.
+    /// Returns `key` up to and including its first hidden component, or `None` if there is none. A
+    /// hidden component starts with `_`. Only components below the file's prefix count.
     fn find_hidden_path<'k>(&self, key: &'k str) -> Option<&'k str> {
         let prefix = list_parents(key).find(|path| self.prefixes.contains_key(*path))?;
         list_parents(key).chain([key]).find(|path| {

@@ -6,7 +6,6 @@ use super::include::IncludeError;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 use crate::yaml::report::Position;
 
-/// An error in a keys file, with its line number.
 #[derive(Debug, thiserror::Error)]
 #[error("{problem}")]
 pub(crate) struct KeysFileError {

@@ -45,7 +45,6 @@ struct ApplyFlags {
     undo_on_failure: bool,
 }
 
-/// Returns the clap definition of `etcdctl apply`.
 pub(crate) fn command() -> Command {
     ApplyFlags::command()
 }
@@ -116,7 +115,8 @@ async fn apply(
         None => return Ok(()),
     };
 
-    // Put a timeout on the final check for warnings, because the cluster may have stopped responding during the wait.
+    // Limit the time for this last check for warnings, because the cluster may have stopped
+    // responding while the command waited for the hosts.
     let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
     result
 }

@@ -36,7 +36,6 @@ struct DiffFlags {
     hooks_dir: PathBuf,
 }
 
-/// Returns the clap definition of `etcdctl diff`.
 pub(crate) fn command() -> Command {
     DiffFlags::command()
 }

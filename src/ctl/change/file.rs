@@ -33,7 +33,7 @@ pub(super) struct KeysFileFlags {
     no_values: bool,
 }
 
-/// A parsed keys file, with the command-line flags that it was loaded from.
+/// A parsed keys file, with the command-line flags that selected it.
 pub(super) struct LoadedKeys<'a> {
     flags: &'a KeysFileFlags,
     file: KeysFile,
@@ -79,7 +79,8 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Request the diff first, because that request survives a leader election and gives the clearest error if refused.
+        // Request the diff before anything else. That request survives a leader election, and gives
+        // the clearest error message if the cluster refuses the change.
         let mut plan = self
             .compare(session)
             .await

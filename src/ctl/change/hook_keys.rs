@@ -78,9 +78,8 @@ impl HookGroups {
                 continue;
             };
 
-            // Fail only if an affected host is trusted (authenticated, and allowed to read the
-            // prefix). Otherwise anyone could block writes to a prefix by claiming to load hooks
-            // from it.
+            // Fail only if an affected host is authenticated and may read the prefix. Without this
+            // condition, anyone could block writes to a prefix by claiming to load hooks from it.
             let error = to_line(&format!("{}: {error}", change.key));
             let affects_trusted_host = change
                 .hosts

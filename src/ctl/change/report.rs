@@ -1,4 +1,4 @@
-//! Output of a multi-step command: text after each step, or one JSON object at the end.
+//! Prints the output of a multi-step command: text after each step, or one JSON object at the end.
 
 use std::io::ErrorKind;
 
@@ -22,7 +22,8 @@ impl ChangeReport {
         }
     }
 
-    /// Prints the result of a step, or keeps it as a field of the JSON.
+    /// Prints `text` immediately. With JSON output, instead stores `json` under `field`, to be
+    /// printed at the end.
     pub(super) fn add(&mut self, field: &str, text: &str, json: Value) -> Result<(), Exit> {
         if self.output != Output::Json {
             return print_unless_closed(text);
@@ -68,7 +69,8 @@ impl ChangeReport {
     }
 }
 
-/// Prints `text` and ignores a closed pipe, which would otherwise end the command with status 0 before its work is done.
+/// Prints `text`, and ignores a broken pipe. Returning that error would end the command with status
+/// 0 before its work is done.
 fn print_unless_closed(text: &str) -> Result<(), Exit> {
     match print(text) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),

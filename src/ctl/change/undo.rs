@@ -61,7 +61,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let entry = session.client.fetch_change(id).await?;
             is_secret = entry.is_secret;
 
-            // Look for hooks only if the history entry is complete. If it is not, the server refuses the undo and says why.
+            // Look up the affected hooks only if the history entry is complete. A partial entry
+            // needs no handling here, because the server refuses to undo it and says why.
             if let Some(api) = entry.api
                 && !entry.is_partial
             {

@@ -127,9 +127,9 @@ impl ChangeWait<'_> {
 
     /// Waits for the change whose outcome determines the exit status, and returns that change.
     ///
-    /// Normally this is the change that the command wrote. If the coordinator tracks no outcome for
-    /// it, waits for the changes that were already in progress, and returns the first unsuccessful
-    /// change.
+    /// Normally this is the command's own change. If the cluster tracks no outcome for that change,
+    /// this function waits for the changes that were already in progress, and returns the first
+    /// that did not succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,
@@ -287,7 +287,6 @@ impl ChangeWait<'_> {
     }
 }
 
-/// Appends a line to an error.
 pub(super) fn add_note(mut exit: Exit, note: &str) -> Exit {
     exit.message += &format!("\n{note}");
     exit
@@ -295,7 +294,8 @@ pub(super) fn add_note(mut exit: Exit, note: &str) -> Exit {
 
 /// Counts the keys that a recorded change has added, changed and removed.
 async fn count_keys(session: &Session, id: u64) -> Result<AppliedChange, Exit> {
-    // Fetch secret values too, because only values distinguish added, changed and removed keys. They are not printed.
+    // Fetch secret values too, because the old and new values show whether a key was added, changed
+    // or removed. The values are not printed.
     let entry = session.client.fetch_secret_change(id).await?;
     let mut counts = AppliedChange {
         id: Some(id),

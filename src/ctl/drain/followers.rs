@@ -8,22 +8,24 @@ use crate::fleet::report::view::{Host, Presence, View};
 use crate::fleet::report::{ANNOUNCED, DRAINED, Item, PendingFollower};
 use crate::fleet::rollout::{is_same_service, to_service_keys};
 
-/// A service whose key has been removed, but whose followers (such as load balancers) have not all applied the removal.
+/// A service whose key has been removed, while some hooks that watch the key (such as a load
+/// balancer's) have yet to apply the removal.
 pub(super) struct UnconfirmedWithdrawal {
     pub(super) label: String,
-    /// The follower that has not applied the removal, or `None` if no particular follower is known to lag.
+    /// A hook that reads the service's key and has not applied its removal. `None` if no particular
+    /// hook is known to lag.
     pub(super) follower: Option<PendingFollower>,
-    /// Whether the drain needs the followers' confirmation to succeed. A load balancer may refuse
-    /// to drop its last backend, so this is true only if the drained instance is healthy and
-    /// another instance can take its traffic.
+    /// Whether the drain fails unless the hooks that watch the service confirm its withdrawal. True
+    /// only if the drained instance is healthy and another instance can take its traffic, because a
+    /// load balancer may refuse to drop its last backend.
     pub(super) is_required: bool,
 }
 
 impl UnconfirmedWithdrawal {
-    /// Checks whether the followers have applied the removal of a service's key. Returns `None` if
-    /// there is nothing to wait for.
+    /// Checks whether the hooks that watch a service's key, such as a load balancer's, have applied
+    /// the key's removal. Returns `None` if there is nothing to wait for.
     ///
-    /// `index` is a store index at which the key was absent. It is `None` if another host announces
+    /// `index` is a store index at which the key was absent, or `None` if another host announces
     /// the same key.
     pub(super) async fn find(
         client: &Client,
@@ -38,8 +40,9 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // Ask the cluster directly, because the announcer's report is stale, or comes from an
-            // older release that does not track followers.
+            // Ask the cluster whether hooks such as a load balancer's have applied the withdrawal.
+            // The announcer's report cannot tell, because it is stale or comes from an older
+            // release.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client
@@ -63,7 +66,8 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether only failing followers are left, so that waiting does not help.
+    /// Returns whether all hooks that have yet to apply the key's removal are failing, so that
+    /// waiting does not help.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

@@ -33,7 +33,6 @@ pub(super) fn watch_drains(session: &Session) -> DrainWatch {
     })
 }
 
-/// Returns the clap definitions of `host drain` and `host resume`.
 pub(super) fn commands() -> [Command; 2] {
     let name = || auth::name("NAME", "Name of the host.");
     [
@@ -83,7 +82,7 @@ pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> R
     })
 }
 
-/// The session and arguments of one `host drain` command.
+/// One run of `etcdctl host drain`.
 struct OperatorDrain<'a> {
     session: &'a Session,
     name: &'a str,
@@ -133,7 +132,8 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Prints warnings at once or, with JSON output, adds them to the command's message. Returns that message.
+    /// Returns `message`, with `warnings` added if the output is JSON. For other output formats,
+    /// prints the warnings at once instead.
     fn add_warnings(
         &self,
         mut message: String,
@@ -179,8 +179,9 @@ impl OperatorDrain<'_> {
                     }
                     cause
                 }
-                // Keep retrying through an outage if the drain was already told to wait. The reason
-                // for the wait may be a member's reboot, which can cause the outage.
+                // Keep retrying during a cluster outage if the drain has already had to wait. The
+                // drain may be waiting for a member to reboot, and that reboot can cause the
+                // outage.
                 Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
                     String::from("the cluster is not available")
                 }
@@ -222,8 +223,9 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Appends the remaining keys and locks to the message `done`. Fails if the host is sending reports
-/// but still announces a service.
+/// Appends the keys and locks that the drain has not withdrawn to the message `done`. Returns the
+/// message as an error if the host still announces a service, unless the host has stopped sending
+/// status reports.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);
@@ -234,7 +236,8 @@ fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String
         |text, (key, why)| format!("{text}\n  {}: {why}", key.escape_debug()),
     );
 
-    // Succeed if the host is not reporting, because scripts also drain powered-off hosts, whose keys can only expire.
+    // Succeed despite remaining keys if the host is not reporting. Scripts also drain powered-off
+    // hosts, which cannot remove their keys before the keys expire.
     if remainder.keys.is_empty() || !remainder.is_reporting {
         Ok(message)
     } else {

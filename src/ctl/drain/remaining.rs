@@ -21,8 +21,9 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum wait for the host's locks and unreported keys to disappear. It is short, because the
-/// processes that own them may ignore drains.
+/// The maximum wait for a drained host's locks to disappear, and for keys that mention the host but
+/// are not in its report. The wait is short, because the processes that own those locks and keys
+/// may ignore drains.
 const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks, which are searched recursively.
@@ -54,7 +55,8 @@ enum KeyState {
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The paths to search for unreported keys of the host in the next poll. `None` before the first poll.
+    /// The paths that the next poll searches for keys which belong to the host but are missing from
+    /// its report. `None` before the first poll.
     search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's services: the time that load balancers get to notice
     /// that a service's key is gone.
@@ -71,11 +73,12 @@ impl<'a> WithdrawalWatch<'a> {
         }
     }
 
-    /// Waits until the host's service keys are gone, the stop delay has passed, and all healthy
-    /// followers (such as load balancers) have applied the removal.
+    /// Waits until the host's service keys are gone and the announcers' `--stop-delay` has passed.
+    /// Also waits until all healthy hooks that read those keys, such as a load balancer's, have
+    /// applied the removal.
     ///
     /// `patience` limits the wait for the keys. If `is_forced` is set, it also limits the wait for
-    /// the followers.
+    /// the hooks.
     pub(super) async fn wait(
         mut self,
         patience: Duration,
@@ -283,7 +286,8 @@ fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'
         let lock = node.key.rsplit_once('/')?.0;
         let process = format!("pid {pid}");
 
-        // Skip the lock if its pid appears in another daemon's report, because several daemons may share a hostname.
+        // Several daemons may share a hostname. Do not attribute the lock to `host` if another of
+        // those daemons reports a lock with the same pid.
         let with_same_hostname = others.filter(|other| other.hostname == host.hostname);
         let belongs_to_host = is_name(hostname)
             && with_same_hostname

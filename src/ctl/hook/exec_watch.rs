@@ -26,7 +26,6 @@ const NEWER: [&str; 10] = [
     "debug",
 ];
 
-/// Returns the definition of `etcdctl exec-watch`.
 pub(crate) fn command() -> Command {
     Command::new("exec-watch")
         .about("Run a command for each change of a key.")
@@ -93,7 +92,7 @@ pub(crate) fn command() -> Command {
 
 /// Watches a key and runs the command for each change.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
-    // Clear the request timeout, because here --timeout limits the command instead.
+    // Clear the request timeout, because for `exec-watch`, `--timeout` limits the command instead.
     let global = GlobalOptions {
         timeout: None,
         ..global.clone()

@@ -24,12 +24,12 @@ struct Accept {
     names: Vec<String>,
 }
 
-/// Returns the definition of `etcdctl hook accept`.
 pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Lets the held hooks in the state directory follow the new cluster, and prints their names.
+/// Runs `etcdctl hook accept`. Resumes the hooks that are on hold because a new cluster lacks their
+/// keys, and prints their names.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

@@ -67,7 +67,8 @@ pub(crate) async fn render_changes(
     Ok(text)
 }
 
-/// Adds this host's hooks that are defined in keys, with the definitions that they would have after `changes`.
+/// Adds to `hooks` the hooks that this host loads from keys, as they would be defined after
+/// `changes`.
 fn add_changed_key_hooks(
     hooks: &mut HookDirectory,
     state: &Path,

@@ -12,7 +12,6 @@ use crate::ctl::terminal::output;
 use crate::host::atomic_file;
 use crate::metrics::{Format, HOOK_TABLE, Sample};
 
-/// Returns the definition of `etcdctl hook metrics`.
 pub(crate) fn command() -> Command {
     Command::new("metrics")
         .about("Print the status of the hooks and backups of this host as metrics for Prometheus.")

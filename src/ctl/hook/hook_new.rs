@@ -64,7 +64,6 @@ wait: {min: 1, max: 10}
 # command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
 "#;
 
-/// Returns the definition of `etcdctl hook new`.
 pub(crate) fn command() -> Command {
     Command::new("new")
         .about("Create a hook file from a commented example.")

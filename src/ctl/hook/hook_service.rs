@@ -106,7 +106,6 @@ impl From<ReadError> for Exit {
     }
 }
 
-/// Converts the error of a watch to an exit code and message.
 pub(crate) fn to_exit(error: &RunError) -> Exit {
     match error {
         RunError::Cluster(error) => Exit::from(error.clone()),

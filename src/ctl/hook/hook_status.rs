@@ -11,7 +11,6 @@ use crate::agent::hook::status::{self, HookStatus, Statuses};
 use crate::ctl::terminal::{output, table};
 use crate::ctl::{Exit, GlobalOptions, Output};
 
-/// Returns the definition of `etcdctl hook status`.
 pub(crate) fn command() -> Command {
     Command::new("status")
         .about("Print the status of the hooks of this host, with the causes of failures.")

@@ -27,7 +27,6 @@ exist. For a hook with rollout or on-failure: rollback, it writes the first file
 Exits with 0 if the files are in place, with 1 if a template or a check fails, and with 5 if the files are still missing \
 after --wait.";
 
-/// Returns the definition of `etcdctl hook write`.
 pub(super) fn command() -> Command {
     Command::new("write")
         .about(ABOUT)

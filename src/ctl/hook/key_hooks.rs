@@ -1,4 +1,5 @@
-//! Support in `etcdctl hook` for hooks defined in keys. The subcommands read the local copies that the hook service saved.
+//! Supports the `etcdctl hook` subcommands for hooks that are defined in keys. The subcommands read
+//! the copies of those definitions that the hook service has saved on this host.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use crate::ctl::GlobalOptions;
 use crate::ctl::session::Session;
 use crate::fleet::hook_keys::SOURCE_NAME;
 
-/// Adds the saved copies of the hooks defined in keys to `hooks`. Prints a warning if the copies cannot be read.
+/// Adds the hooks that are defined in keys to `hooks`, using their saved copies in the `state`
+/// directory. Prints a warning if the copies cannot be read.
 pub(super) fn add(hooks: &mut HookDirectory, state: &Path) {
     match read_key_hooks(hooks.path(), state) {
         Ok(key_hooks) => hooks.add_key_hooks(key_hooks),
@@ -22,8 +24,8 @@ pub(super) fn add(hooks: &mut HookDirectory, state: &Path) {
     }
 }
 
-/// Returns the errors in the `hooks-from` opt-in file, or the hook service's errors in loading hooks from keys.
-/// Prints lesser problems as warnings.
+/// Returns the errors that keep this host from loading hooks from keys. They come from the
+/// `hooks-from` file, or from the hook service's status. Prints lesser problems as warnings.
 pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
     match read_opt_in(directory) {
         Ok(Some(_)) => {}

@@ -366,8 +366,9 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            // Fall back to the ordinary client if no endpoint proves the server's identity. This is
-            // safe, because the client then refuses to read hook definitions, and reports why.
+            // Fall back to the ordinary client if no endpoint can authenticate the server. This is
+            // safe, because the ordinary client then refuses to read hook definitions, and reports
+            // why.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

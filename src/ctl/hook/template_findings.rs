@@ -70,8 +70,8 @@ pub(crate) async fn check_template_keys(
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 
-            // Guess the hook's inputs if no host has reported them. Releases before 0.4.0 do not report inputs, and there is
-            // no report from a host that has been down since the members started.
+            // Guess the hook's inputs if no host has reported them. That happens if the hosts are
+            // older than 0.4.0, or have been down since the members started.
             let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
             if !templates.any(|template| template.key == used.key)
                 && let Some(hook) = guess_hook(used, wanted)
@@ -126,7 +126,8 @@ impl ShownWarnings {
     }
 }
 
-/// Fetches the reported hooks whose watched keys overlap a prefix in `wanted`.
+/// Fetches the hooks that hosts have reported, and keeps those whose watched keys overlap a prefix
+/// in `wanted`.
 async fn fetch_hooks(session: &Session, wanted: &WantedKeys) -> Result<Vec<RenderingHook>, Exit> {
     let overlaps = |key: &String| {
         let mut prefixes = wanted.prefixes.iter();
@@ -175,15 +176,17 @@ fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {
     }
 }
 
-/// Guesses the inputs of the hook that uses a stored template, assuming that it watches the prefix containing the template.
-/// Returns `None` if no prefix in `wanted` contains the template.
+/// Guesses the settings of the hook that uses a template stored in a key. Assumes that the hook
+/// watches the prefix in `wanted` that contains the template. Returns `None` if there is no such
+/// prefix.
 fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> {
     let prefix = wanted
         .prefixes
         .iter()
         .find(|prefix| is_within(&used.key, prefix))?;
 
-    // Use the template's own key if it is hidden (a segment starts with `_`), because a listing of the prefix omits it.
+    // If the template's key is hidden (a segment starts with `_`), assume that the hook watches
+    // that key directly, because a listing of the prefix omits hidden keys.
     let is_hidden = used.key[prefix.len()..].contains("/_");
     let key = if is_hidden { &used.key } else { prefix };
 

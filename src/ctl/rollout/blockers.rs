@@ -52,7 +52,8 @@ pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
     waiters.collect()
 }
 
-/// Returns whether a host is waiting only because it was set aside: it has failed, and the rollout continues without it.
+/// Returns whether a host is waiting only to retry: it has failed, and the rollout continues
+/// without it.
 pub(super) fn awaits_retry(host: &ListedHost) -> bool {
     host.blocker
         .as_ref()
@@ -125,8 +126,9 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Below cluster version 6, the only remedy is `rollout release`. Suggest it only for a silent, broken or drained
-        // host, because releasing a host that is still working would put two hosts out of service at once.
+        // Below cluster version 6, the only remedy is `rollout release`. Suggest it only if the
+        // blocking host has stopped reporting, is broken or is drained. Releasing a host that is
+        // still working would put two hosts out of service at once.
         let awaited = self.obstacle.host()?;
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;

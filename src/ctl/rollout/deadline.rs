@@ -85,7 +85,8 @@ impl WaitDeadline {
         }
     }
 
-    /// Returns whether the deadline has passed. Without `--timeout`, first extends it if a live host is still working.
+    /// Returns whether the deadline has passed. Unless `--timeout` was given, first extends the
+    /// deadline if a host is still applying the change.
     pub(super) async fn check(
         &mut self,
         session: &Session,
@@ -121,8 +122,8 @@ impl WaitDeadline {
     }
 }
 
-/// Returns whether a hook outside any rollout is running, or the coordinator is waiting for a service to become healthy.
-/// Both activities have their own timeouts.
+/// Returns whether the wait is held up by a step that has its own timeout. That is either a running
+/// hook without `rollout`, or the coordinator's wait for a service to become healthy.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     let is_running = list_unregistered(overview, hooks)
         .iter()

@@ -14,8 +14,8 @@ use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
-/// The timeout for optional requests that only add detail to a message. It is also the minimum
-/// timeout for a poll request near the end of a wait.
+/// The timeout for optional requests that only add detail to a message. A request that polls a
+/// rollout also gets at least this long, even if the wait's deadline is closer.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \
@@ -24,7 +24,7 @@ pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and rebo
 const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it and, with `show-output: readers`, so can \
      those who may read all keys of the hook; as root";
 
-/// The rollout hosts whose daemons have stopped reporting.
+/// The hosts in a rollout whose daemons have stopped reporting.
 #[derive(Default)]
 pub(crate) struct SilentHosts {
     /// The names of the silent hosts, or `None` if the host reports were not read.

@@ -1,5 +1,5 @@
 //! Describes faults that do not halt a rollout: missing services, unhealthy service instances, and
-//! hosts that were set aside (skipped after a failure).
+//! hosts that the rollout skips after a failure.
 
 use std::collections::BTreeSet;
 

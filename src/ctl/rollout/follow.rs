@@ -19,8 +19,9 @@ use crate::fleet::rollout::{
     ChangeOutcome, ChangeProgress, Group, HookStage, ProgressQuery, Supersession,
 };
 
-/// The time limit for finding the hooks before a change is written. It allows for a leader election, and for a newly
-/// started member to receive its first host reports.
+/// The time limit for finding out which hooks to wait for, which is done before the change is
+/// written. It is long enough for a leader election, and for a newly started member to receive its
+/// first host reports.
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The state hooks that `apply --wait` or `undo --wait` waits for, selected by the key prefixes that they watch.
@@ -29,8 +30,9 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
-    /// The IDs of the changes that were in progress before this command wrote its own. They are read up front, because a
-    /// later query could miss a change that has just been undone.
+    /// The IDs of the changes that were already in progress when this command started. They are
+    /// read before the command writes anything, because a later query could miss a change that has
+    /// just been undone.
     earlier_changes: Vec<u64>,
 }
 
@@ -90,15 +92,16 @@ impl AwaitedHooks {
         })
     }
 
-    /// Waits for the outcome of change `id`. If the hooks apply a later change instead, waits for that change and returns it.
+    /// Waits for the outcome of change `id`. If the hooks apply a later change instead, returns the
+    /// outcome of the later change.
     pub(crate) async fn follow(
         &self,
         session: &Session,
         id: u64,
         deadline: &mut WaitDeadline,
     ) -> Result<FollowedChange, Exit> {
-        // Ask the hooks to reread their keys now (a probe), so that they skip their debounce delay.
-        // Ignore errors, because the probe only saves time.
+        // Ask the hooks to reread their keys now, so that they skip their debounce delay. Ignore
+        // errors, because this request only saves time.
         let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
 
         let mut followed = self.poll(session, id, deadline).await?;

@@ -22,7 +22,7 @@ pub(crate) struct FollowedChange {
     pub(crate) id: u64,
     pub(crate) progress: ChangeProgress,
     pub(super) overview: Overview,
-    /// The error of the last request, if the time ran out without a response.
+    /// The error of the last poll, if the wait timed out without a response from the cluster.
     pub(super) last_error: Option<String>,
 }
 
@@ -246,7 +246,8 @@ impl FollowedChange {
             halt.host == hook.host && Some(&halt.reason) == hook.reason.as_ref()
         };
 
-        // Ignore an ended halt while the change is still in effect, because such a halt belongs to an earlier change.
+        // While the change is still in effect, look only at the active halt. A halt that has
+        // already ended belongs to an earlier change.
         if self.is_in_effect() {
             rollout.halt.iter().find(is_of_hook)
         } else {
@@ -323,9 +324,9 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // If this change is a suspected cause or was superseded, show only failures that happened
-        // after it. Otherwise show older failures too, because the hook may have been failing
-        // before the change.
+        // Show failures from before this change too, because a hook may have been failing since
+        // then. The exception is a change that is suspected of causing the failure, or that a later
+        // change has superseded: show only the failures after it.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)
@@ -356,11 +357,13 @@ impl FollowedChange {
                 return explain::describe_step(session, halt);
             }
 
-            // Fetch the output from the host's report, because the halt can be recorded before that report arrives.
+            // The halt does not include the failed command's output, which can arrive later. Fetch
+            // the output from the host's status report.
             return detail_hook(session, hook, halt.index).await;
         }
 
-        // Add no details if the hook's steps succeeded but its service is down. The notes on the rollout cover that case.
+        // Add no details if the hook succeeded but its service is down. The notes that are printed
+        // for the whole rollout already describe the outage.
         let is_only_down = find_participant(&self.overview, hook)
             .is_some_and(|host| host.service_fault.is_some() && !host.phase.is_failure());
         if is_only_down {
@@ -395,7 +398,8 @@ impl FollowedChange {
         lines
     }
 
-    /// Returns a message if a later change has superseded this change or undone it manually.
+    /// Returns a message if a later change has superseded this change, or if a user has undone this
+    /// change.
     fn describe_replacement(&self) -> Option<String> {
         let id = self.id;
         if let Some(undo) = self.progress.undone_by

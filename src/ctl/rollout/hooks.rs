@@ -8,10 +8,11 @@ use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 
-/// The maximum number of failed hooks whose output is printed. Without `rollout`, all hosts usually fail in the same way.
+/// The maximum number of failed hooks whose output is printed. A few are enough, because without
+/// `rollout` all hosts usually fail in the same way.
 pub(super) const DETAILED_FAILURES_MAX: usize = 3;
 
-/// The status line for one hook on one host, as the waiting commands print it.
+/// The status line for one hook on one host, as printed by commands such as `rollout wait`.
 pub(super) struct HookLine<'a> {
     pub(super) group: &'a Group,
     pub(super) host: &'a str,

@@ -137,7 +137,8 @@ pub(super) async fn release_everywhere(
     }
 
     let mut text = format!("Host {name} released: no rollout or reboot waits for it");
-    // List the forgotten instances if possible. Ignore an error here, because the release has already succeeded.
+    // List the host's service instances that the release removed from the cluster's records. Ignore
+    // a failed fetch, because the release has already succeeded.
     if let Ok(after) = session.client.fetch_rollouts().await {
         let remaining = list_instance_keys(&after, name);
         for key in remembered.iter().filter(|key| !remaining.contains(key)) {
@@ -182,12 +183,14 @@ pub(super) async fn override_waits(
     print_done(session, &lines.join("\n"))
 }
 
-/// Lets all waiting hooks of host `name`, and its reboot, proceed without waiting for the health of other hosts.
+/// Lets host `name` proceed regardless of the health of other hosts. This applies to all of the
+/// host's waiting hooks, and to its queued reboot.
 pub(super) async fn override_everywhere(session: &Session, name: &str) -> Result<(), Exit> {
     print_done(session, &send_override(session, name, None).await?)
 }
 
-/// Sends an override for host `name`, and returns a message that names the consequence, such as a service going down.
+/// Lets host `name` proceed without waiting for the health of other hosts. Returns a message that
+/// states the consequence, such as a service going down.
 async fn send_override(
     session: &Session,
     name: &str,

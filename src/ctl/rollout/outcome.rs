@@ -25,7 +25,7 @@ const UNCONFIRMED: &str = "has not confirmed its files";
 /// The reason why waiting for a rollout has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitOutcome {
-    /// Every host that is neither drained nor silent has applied the change.
+    /// Every host has applied the change, except hosts that are drained or have stopped reporting.
     Applied,
     /// The change has failed on a host. `is_proven` means that the host's identity was authenticated, which is required for
     /// an automatic undo.
@@ -34,7 +34,7 @@ pub(crate) enum WaitOutcome {
     },
     /// Some hosts have faults that are not attributed to the change. All other hosts have applied the change.
     FaultyHosts,
-    /// A hook without `rollout` is failing, or some hook cannot start applying the keys.
+    /// A hook without `rollout` is failing, or a hook of any kind cannot start applying the keys.
     FailedHooks,
     /// A later change has undone the awaited change, or has replaced it after a failure.
     Superseded,
@@ -178,7 +178,8 @@ impl WaitReport {
         })
     }
 
-    /// Returns whether an authenticated host has halted a rollout that watches one of `keys`.
+    /// Returns whether a rollout that watches one of `keys` has halted. With access control on,
+    /// only a halt by an authenticated host counts.
     pub(crate) fn is_halted_at(&self, keys: &[String]) -> bool {
         self.overview.rollouts.iter().any(|rollout| {
             rollout.halt.as_ref().is_some_and(|halt| halt.is_proven)
@@ -311,7 +312,8 @@ impl WaitReport {
             && self.targets.is_unconfirmed(rollout, host)
     }
 
-    /// Returns suggested commands for a stuck host that the wait has given up on, or an empty string for any other host.
+    /// Returns the commands to suggest if waiting was abandoned while `host` was stuck. Returns an
+    /// empty string for any other host.
     fn advise(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
         let has_no_known_cause = host.waits_for.is_none()
             && !host.has_turn

@@ -78,7 +78,8 @@ impl WaitProgress {
             .filter(has_begun)
             .partition(|step| self.printed.get(&to_id(step)) == Some(&step.state));
 
-        // List finished hosts first, because the end of one turn precedes the start of the next.
+        // Print the finished hosts first. This keeps the lines in chronological order, because one
+        // host's turn ends before the next begins.
         new.sort_by_key(|step| !step.is_applied());
         let mut finished = old.iter().filter(|step| step.is_applied()).count();
         let total = steps.iter().filter(|step| !step.is_left_out).count();
@@ -124,7 +125,8 @@ pub(super) fn list_steps<'a>(
     steps
 }
 
-/// Returns a host's status line. Shows a plain "waiting" while the host's record may still describe an earlier change.
+/// Returns a host's status line. Shows only "waiting" if the host has not confirmed its current
+/// state, because the recorded details may belong to an earlier change.
 fn find_step<'a>(
     targets: &WaitTargets,
     rollout: &'a ListedRollout,

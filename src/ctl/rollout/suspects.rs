@@ -49,7 +49,8 @@ pub(super) async fn describe_suspects(session: &Session, suspects: &[Suspect]) -
     lines
 }
 
-/// Describes what may have caused a halt. Below cluster version 6, a halt lists no suspects, so this searches the history.
+/// Describes the changes that may have caused a halt. Below cluster version 6, the halt does not
+/// list them, so this searches the history.
 pub(super) async fn describe_origin(
     session: &Session,
     rollout: &ListedRollout,
@@ -78,7 +79,8 @@ pub(super) async fn describe_origin(
     describe_change(&change)
 }
 
-/// Returns the last recorded change at or below `keys`, up to `index`. Returns `None` if there is none or a request fails.
+/// Returns the last recorded change to `keys` or their descendants, up to `index`. Returns `None`
+/// if there is no such change, or if a request fails.
 pub(super) async fn find_change(
     session: &Session,
     api: Api,
@@ -99,7 +101,8 @@ pub(super) async fn find_change(
     changes.into_iter().max_by_key(|change| change.id)
 }
 
-/// Reads a change without its values. Returns none if the caller may not read it, or the request fails.
+/// Reads the change `id` from the history, without the keys' values. Returns `None` if the caller
+/// may not read the change, or the request fails.
 pub(super) async fn read_change(session: &Session, id: u64) -> Option<HistoryEntry> {
     let query = HistoryQuery {
         id: Some(id),

@@ -1,9 +1,9 @@
-//! Tracks whether each host has reached the target of a wait: the keys as they were when the wait
-//! began.
+//! Tracks whether each host has applied the keys as they were when `etcdctl` began to wait for the
+//! rollout.
 //!
-//! From cluster version 5 on, a wait sends a *probe*, which asks each host to reread its keys and
-//! its hook file and then confirm. Hosts on older releases cannot confirm, so the digest of their
-//! keys is compared with the target instead.
+//! From cluster version 5 on, `etcdctl` sends a *probe*, which asks each host to reread its keys
+//! and its hook file and then confirm. Hosts on older releases cannot confirm, so the digest of
+//! their keys is compared with the expected digest instead.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,17 +22,20 @@ use crate::fleet::rollout::{
     Overview, Phase,
 };
 
-/// The state of the keys when a wait began (the target), and the hosts' confirmations received since.
+/// The versions of the keys that a command is waiting for hosts to apply, as read when the wait
+/// began. Also tracks which hosts have since confirmed that they are up to date.
 pub(super) struct WaitTargets {
-    /// The prefixes that the user has named. The target is limited to these prefixes if the user
-    /// may not read all of a hook's keys.
+    /// The prefixes that the user has named. If the user may not read all of a hook's keys, the
+    /// wait covers only the keys below these prefixes.
     prefixes: Vec<String>,
-    /// The rollouts at the start of the wait, before the target keys were read.
+    /// The state of the rollouts when the wait began. It is fetched before the keys that hosts must
+    /// apply are read.
     first: Overview,
     /// The store index and the digest that hosts must reach, for each set of watched keys.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. It is the fallback target
-    /// when a host's release cannot confirm probes and the user may not see the host's key digest.
+    /// The index of the last recorded change to each set of watched keys. A host must reach this
+    /// index if there is no better evidence of its progress. That is the case if its release is too
+    /// old to confirm that it is up to date, and the user may not see its key digest.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The status of the selected hooks according to the coordinator. Empty below cluster version 6.
@@ -48,11 +51,11 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's confirmation that it has reread its keys. Holds the host's indexes at that time, and
-/// whether it has applied the keys since.
+/// A host's confirmation that it has reread its keys. `index` and `applied_index` are the host's
+/// values at that time. `has_applied` says whether the host has since applied those keys.
 ///
-/// This is kept across polls, because the host may already be applying a later change at the next
-/// poll.
+/// The confirmation is kept across polls, because the host may already be applying a later change
+/// at the next poll.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -91,10 +94,13 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up the index of the last change to each host's keys. This index is the fallback target
-    /// when the host's release cannot confirm probes and the user may not see its key digest.
+    /// Looks up the index of the last change to each host's keys, so that the command can wait for
+    /// the host to reach that index.
     ///
-    /// This works only if the change history tracks the watched keys. Call it after
+    /// This is a fallback for hosts that are too old to confirm on request that they are up to
+    /// date. It is used only if the user may not see the digest of the host's keys.
+    ///
+    /// It works only if the change history tracks the watched keys. Call it after
     /// [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
@@ -109,7 +115,8 @@ impl WaitTargets {
                         Vec::from_iter(entry.key().iter().map(|subject| subject.key.clone()));
                     let change = find_change(session, rollout.group.api, &keys, *index).await;
 
-                    // Ignore a partial history entry, because untracked changes may have followed it.
+                    // Ignore a history entry that omits some keys or values, because later changes
+                    // may be missing from the history.
                     entry.insert(
                         change
                             .filter(|change| !change.is_partial)
@@ -120,7 +127,8 @@ impl WaitTargets {
         }
     }
 
-    /// Lists the rollouts to which this wait has not yet sent a probe. Empty below cluster version 5.
+    /// Lists the rollouts whose hosts have not yet been asked, during this wait, to confirm that
+    /// they are up to date. Empty below cluster version 5.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
         let is_due =
@@ -128,7 +136,8 @@ impl WaitTargets {
         groups.filter(is_due).cloned().collect()
     }
 
-    /// Records the hosts' confirmations from a poll response. `probed` lists the rollouts that this poll has probed.
+    /// Records which hosts have confirmed that they reread their hook files and keys. `probed`
+    /// lists the rollouts for which this poll has requested a new confirmation.
     pub(super) fn observe(&mut self, overview: &Overview, probed: &[Group]) {
         let mut known = std::mem::take(&mut self.probes);
         for rollout in &overview.rollouts {
@@ -137,8 +146,9 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // If the rollout's probe counter has decreased, the cluster was restored from a backup
-            // and has lost our probe. Forget the probe, so that the next poll sends a new probe.
+            // A probe asks the hosts to reread their keys and hook files. If the rollout's probe
+            // number is below ours, a restore from backup has lost our probe. Forget it, so that
+            // the next poll sends a new one.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -166,8 +176,8 @@ impl WaitTargets {
         }
     }
 
-    /// Stores the hook statuses from the coordinator, and decides which silent hosts to skip.
-    /// Call it after [`WaitTargets::observe`].
+    /// Stores the hook statuses from the coordinator, and decides whether to stop waiting for hosts
+    /// that no longer report. Call this after [`WaitTargets::observe`].
     pub(super) fn observe_hooks(&mut self, overview: &Overview, progress: ChangeProgress) {
         self.hooks = progress.hooks;
         self.lacks_reports = progress.lacks_reports;
@@ -182,7 +192,8 @@ impl WaitTargets {
             .iter()
             .any(|hook| hook.stage == HookStage::Applied);
 
-        // Skip hosts that have stopped reporting, but only after another host has applied the keys successfully.
+        // Stop waiting for hosts that no longer report, but only once at least one host has applied
+        // the keys successfully.
         self.left_out.clear();
         if (has_passed_in_rollout || has_passed_elsewhere) && !self.lacks_reports {
             let silent = self
@@ -206,7 +217,9 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the hooks outside any rollout that are pending, have failed, or are silent but still waited for.
+    /// Lists the unfinished hooks that take part in no rollout. These are the pending hooks, the
+    /// failed hooks, and the hooks that are still awaited although their host has stopped
+    /// reporting.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
@@ -234,7 +247,8 @@ impl WaitTargets {
             && !has_halted_by_loss(rollout, host)
     }
 
-    /// Returns whether a pending host has tried the awaited keys without success, and the rollout continues without it.
+    /// Returns whether `host` has failed to apply the awaited keys, and the rollout continues
+    /// without that host.
     pub(super) fn is_left_behind(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         if rollout.halt.is_some() || self.is_unconfirmed(rollout, host) {
             return false;
@@ -248,7 +262,8 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // Check the queue too, because a host stays marked as set aside while it is queued for another attempt.
+        // Check the queue too. A host that the rollout has skipped after a failure stays marked as
+        // skipped, even while it is queued for another attempt.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -281,15 +296,16 @@ impl WaitTargets {
         }
     }
 
-    /// Returns whether a host has yet to confirm the probe (the request to reread its keys and hook
-    /// file). Always false for a host that is drained or cannot confirm probes.
+    /// Returns whether `host` has yet to confirm that it has reread its keys and hook file. Always
+    /// false for a host that is drained or cannot send this confirmation.
     pub(super) fn is_unconfirmed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.can_confirm(host)
             && !host.is_drained
             && self.find_confirmation(rollout, host).is_none()
     }
 
-    /// Returns whether a halt blocks hosts from applying the awaited keys, and the failed host is not about to retry.
+    /// Returns whether a halt blocks hosts from applying the keys that this command waits for.
+    /// Returns false if the failed host is about to retry.
     pub(super) fn is_halted(&self, rollout: &ListedRollout) -> bool {
         let Some(halt) = &rollout.halt else {
             return false;
@@ -401,8 +417,10 @@ impl WaitTargets {
         if host.lacks_rule { *index } else { None }
     }
 
-    /// Lists the keys that a host's hook watches. If the user may not read all of them, which shows
-    /// as an empty digest, narrows the list to the prefixes that the user has named.
+    /// Lists the keys that a host's hook watches.
+    ///
+    /// An empty digest in `rollout` means that the user may not read all of those keys. The list is
+    /// then narrowed to the prefixes that the user has named.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout
@@ -435,8 +453,8 @@ impl WaitTargets {
     }
 }
 
-/// Returns whether a host has applied its files and is idle. Returns false if the host is `Applied` but still holds a turn,
-/// because that combination indicates stale state from a restored backup.
+/// Returns whether a host has applied its files and is idle. A host that is `Applied` but still
+/// holds a turn does not count, because its record comes from a restored backup and may be stale.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }

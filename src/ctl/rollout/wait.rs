@@ -28,22 +28,26 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// files), even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum wait for a failed host to respond to the probe, before the halt is reported.
+/// The maximum wait for a failed host to reread its hook file and keys on request, before the halt
+/// is reported.
 ///
-/// The response may show that the host's hook file has been corrected. The wait is limited, because the host may be down.
+/// The host's response may show that its hook file has been corrected. The wait is limited, because
+/// the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// The time to wait for a failed host to retry, after the rollout has continued without it. The
-/// delay is needed because the cluster does not report whether a retry is coming.
+/// How long to keep waiting after a rollout has continued without a failed host, in case that host
+/// retries. The cluster does not report whether a retry is coming.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// The grace period before a hook that cannot start a change counts as failed. The hook may be restarting or reconnecting.
+/// How long a hook may be unable to start a change before it counts as failed. This gives the hook
+/// time to restart or reconnect.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 /// The rollouts that a command waits for.
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,
-    /// Whether the cluster supports rollout queries and probes, which need cluster version 5.
+    /// Whether the cluster can query rollouts by prefix, and ask hosts to confirm that they are up
+    /// to date. Both need cluster version 5.
     pub(super) has_shared_queue: bool,
 }
 
@@ -322,8 +326,8 @@ impl AwaitedRollouts {
         Ok(selected)
     }
 
-    /// Fetches the rollouts. Also probes the rollouts in `probed`, which asks their hosts to reread
-    /// their keys and hook files and then confirm.
+    /// Fetches the rollouts. Also asks the hosts of the rollouts in `probed` to reread their keys
+    /// and hook files, and to confirm that they have done so.
     pub(super) async fn fetch(
         &self,
         session: &Session,
@@ -341,7 +345,8 @@ impl AwaitedRollouts {
     }
 }
 
-/// Returns the delay before the next poll. It grows with the number of waiting hosts, because each host adds to a poll's cost.
+/// Returns the delay before the next poll. The delay grows with the number of waiting hosts,
+/// because each of them makes a poll more expensive.
 pub(super) fn choose_pause(
     overview: &Overview,
     elapsed: Duration,

@@ -80,7 +80,6 @@ struct RenderFlags {
     check: bool,
 }
 
-/// The paths, warnings and any error from rendering one hook.
 #[derive(Default, Serialize)]
 struct HookResult {
     name: String,
@@ -151,7 +150,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     report(global, &results)
 }
 
-/// Returns the hooks that the flags name, except those without templates.
+/// Returns the hooks that the command line selects, omitting hooks without templates.
 fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
     let mut hooks = keys.read_hooks(&flags.hooks_from)?;
     if let Some(directory) = &flags.hooks_dir {
@@ -209,7 +208,7 @@ fn create_root(out: &Path) -> Result<PathBuf, Exit> {
 }
 
 impl HostRenderer<'_> {
-    /// Writes the files of one hook, and adds their paths and its warnings to `result`.
+    /// Writes the files of one hook, and adds the files' paths and the hook's warnings to `result`.
     fn write(&mut self, found: &CheckoutHook, result: &mut HookResult) -> Result<(), String> {
         let CheckoutHook { hook, directory } = found;
         result.warnings = self.keys.warn_of_missing(hook);
@@ -240,7 +239,7 @@ impl HostRenderer<'_> {
     }
 }
 
-/// Runs the per-file checks of the hooks whose files were written.
+/// Runs each template's `check` command on its rendered file. Skips hooks that have already failed.
 async fn run_checks(
     hooks: &Hooks,
     keys: &SiteKeys,

@@ -55,7 +55,8 @@ impl SiteKeys {
         Ok(keys)
     }
 
-    /// Fails if the files together make a v2 key both a value and a directory.
+    /// Fails if one keys file gives a v2 key a value, while another uses the same key as a
+    /// directory.
     fn check_tree(&self) -> Result<(), Exit> {
         for (_, key) in self.0.keys().filter(|(api, _)| *api == Api::V2) {
             let has_value = |parent: &&str| self.0.contains_key(&(Api::V2, (*parent).to_owned()));
@@ -152,7 +153,7 @@ impl SiteKeys {
     }
 }
 
-/// Adds the hooks of a directory. They replace hooks of the same name.
+/// Adds the hooks in `directory` to `hooks`, replacing any existing hook of the same name.
 pub(super) fn add_directory(hooks: &mut Hooks, directory: &Path) -> Result<(), Exit> {
     let names = HookDirectory::list_names(directory).map_err(|error| {
         Exit::usage(format!(

@@ -1,4 +1,5 @@
-//! The requests and responses of `/v2/history`: atomic changes of prefixes, and the history of changes.
+//! The requests and responses of `/v2/history`. That endpoint atomically changes the keys below a
+//! set of prefixes, and lists past changes.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -16,7 +17,7 @@ pub(crate) const HISTORY_PATH: &str = "/v2/history";
 /// The header in which a client sends the name of the person running it, percent-encoded. The name is not verified.
 pub(crate) const CLAIM_HEADER: &str = "x-oxetcd-claim";
 
-/// The maximum number of keys in one applied file.
+/// The maximum number of keys in one file for `etcdctl apply`.
 pub(crate) const APPLY_KEYS_MAX: usize = 20_000;
 
 /// The maximum total size of the full key names and values in one applied file.
@@ -24,22 +25,23 @@ pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4096;
 
-/// The maximum length of an applied file's name.
+/// The maximum length in bytes of the file name that `etcdctl apply` records with a change.
 pub(crate) const FILE_BYTES_MAX: usize = 255;
 
 /// A key or a value. Its JSON form is a string if it is valid UTF-8, and `{"base64":"..."}` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ByteString(pub(crate) Bytes);
 
-/// The desired content of a set of prefixes.
+/// The keys and values that should exist below a set of prefixes after `etcdctl apply`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WantedKeys {
     #[serde(default)]
     pub(crate) api: Api,
-    /// The prefixes, without a final slash: `/s` owns `/s/...`.
+    /// The key prefixes that the applied file manages, without a trailing slash. For example, `/s`
+    /// covers the keys below `/s/`.
     pub(crate) prefixes: Vec<String>,
-    /// Full keys with their values, in any order.
+    /// The keys to write, each as its full name (including the prefix) and its value, in any order.
     pub(crate) keys: Vec<(String, ByteString)>,
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
@@ -70,7 +72,8 @@ pub(crate) struct KeyDiff {
     /// Whether the key has a TTL or a lease after the change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_temporary: bool,
-    /// The file that last applied this key, if it is not the file being applied. Set only in a [`PlannedChange`].
+    /// The keys file that last set this key, if that differs from the file being applied now. Set
+    /// only in a [`PlannedChange`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) other_file: Option<String>,
 }
@@ -83,13 +86,14 @@ pub(crate) struct PlannedChange {
     pub(crate) keys: Vec<KeyDiff>,
     /// A digest of the names and versions of all keys that were compared.
     pub(crate) state: String,
-    /// The index or revision of the store.
+    /// The store's index (v2) or revision (v3) when the keys were compared.
     pub(crate) index: u64,
-    /// Whether any existing or desired key is below a secret prefix, whose values the history
-    /// withholds.
+    /// Whether any existing or desired key is below a prefix that is marked as secret. The history
+    /// withholds the values of those keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
-    /// The non-empty prefixes that the applied file used to manage, but no longer lists.
+    /// The prefixes that the applied file no longer lists, but that still hold keys from an earlier
+    /// apply of that file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) dropped_prefixes: Vec<String>,
 }
@@ -102,10 +106,12 @@ pub(crate) struct ApplyRequest {
     pub(crate) expect: Option<String>,
     #[serde(default)]
     pub(crate) message: String,
-    /// Whether the coordinator undoes this change if a rollout fails and no other change could be the cause.
+    /// Whether the leader automatically undoes this change if a rollout fails and no other change
+    /// could be the cause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) undo_on_failure: bool,
-    /// Whether the history withholds the values below these prefixes from now on.
+    /// Whether to mark the prefixes in `wanted` as secret, so that the history withholds their
+    /// values from now on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) secret: bool,
 }
@@ -155,13 +161,14 @@ pub(crate) struct AppliedChange {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HistoryEntry {
     pub(crate) id: u64,
-    /// The time in RFC 3339.
+    /// The time of the change, in RFC 3339 format.
     pub(crate) time: String,
     /// The identity of the change's author, as verified by a member.
     pub(crate) by: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) claim: Option<String>,
-    /// `apply`, `undo`, `write`, `directory ttl` or `expire` for keys; otherwise a command such as `user add`.
+    /// The kind of action. For a change of keys, it is `apply`, `undo`, `write`, `directory ttl` or
+    /// `expire`. For an administrative action, it is the command, such as `user add`.
     pub(crate) action: String,
     /// The target of an administrative action, or the directory whose TTL was set.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -175,7 +182,7 @@ pub(crate) struct HistoryEntry {
     /// The keyspace of the changed keys, or `None` for an administrative action.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) api: Option<Api>,
-    /// The index or revision at which the change is complete.
+    /// The v2 index or v3 revision of the store just after the change.
     pub(crate) index: u64,
     /// The number of changed keys that match the query and that the caller may read.
     pub(crate) key_count: usize,
@@ -186,7 +193,8 @@ pub(crate) struct HistoryEntry {
     /// Whether the change includes secret keys, so that its values are sent only on request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
-    /// The outcome of a recent change whose keys a hook watches.
+    /// The result of applying this change on the hosts. Set only for recent changes whose keys a
+    /// hook watches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) outcome: Option<ChangeOutcome>,
     /// The ID of the change that undid this change. Set only for recent changes whose keys a hook watches.
@@ -207,7 +215,8 @@ pub(crate) struct HistoryQuery {
     pub(crate) limit: Option<usize>,
     /// Whether to return every changed key with its values. Otherwise, each record lists only its first few key names.
     pub(crate) values: bool,
-    /// Whether to return the values of records with secret keys too. Members before 0.4.0 reject this parameter.
+    /// Whether to include values even for changes that involve secret keys. Members older than
+    /// 0.4.0 reject this parameter.
     pub(crate) secrets: bool,
 }
 
@@ -246,7 +255,6 @@ pub(crate) enum ChangeRefusal {
     /// A connection between the host and the members does not authenticate the server.
     #[error("hooks from keys need a verified connection, but {0}")]
     Unverified(String),
-    /// The caller lacks read or write permission for the given prefix.
     #[error(
         "permission denied: the caller's role must read, and for a change also write, all keys below {0}"
     )]
@@ -342,7 +350,6 @@ impl HistoryQuery {
 }
 
 impl ByteString {
-    /// Returns the bytes as text, with replacement characters for invalid UTF-8.
     pub(crate) fn to_text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.0)
     }

@@ -6,10 +6,10 @@ use super::history::ByteString;
 pub(crate) use super::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 use crate::api::Api;
 
-/// The path at which a host reads its [`HookKeys`].
+/// The HTTP endpoint from which a host fetches the keys that define its hooks ([`HookKeys`]).
 pub(crate) const HOOK_KEYS_PATH: &str = "/v2/history/hooks";
 
-/// The path of the list of [`HookGroup`]s.
+/// The endpoint that lists the key prefixes from which hosts load hooks, as [`HookGroup`]s.
 pub(crate) const HOOK_GROUPS_PATH: &str = "/v2/fleet/hook-prefixes";
 
 /// The prefixes from which a host takes hooks.
@@ -23,9 +23,9 @@ pub(crate) struct HookPrefixes {
 /// A consistent snapshot of the keys below the requested [`HookPrefixes`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HookKeys {
-    /// The index or revision of the store.
+    /// The v2 index or v3 revision at which the keys were read.
     pub(crate) index: u64,
-    /// The keys, sorted.
+    /// The keys that hold hook definitions, sorted by name.
     pub(crate) keys: Vec<HookKey>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct HookKey {
     pub(crate) distrust: Option<Distrust>,
 }
 
-/// The reason why the value of a key is not trusted.
+/// The reason why hosts do not trust a hook definition that is stored in a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Distrust {
@@ -63,7 +63,8 @@ pub(crate) enum Distrust {
     Unproven,
 }
 
-/// A prefix of hooks, with the hosts that take their hooks from it.
+/// A key prefix below which hook definitions are stored, with the hosts that load their hooks from
+/// it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HookGroup {
@@ -78,19 +79,20 @@ pub(crate) struct HookGroup {
     pub(crate) worker_roles: Vec<String>,
 }
 
-/// A host of a [`HookGroup`].
+/// A host that loads hooks from the key prefix of a [`HookGroup`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupHost {
     pub(crate) name: String,
     pub(crate) address: Option<String>,
-    /// Whether the host has authenticated under its name and may read the prefix. Only then can its report block a change.
+    /// Whether the host has authenticated under its name, and may read the prefix that it loads
+    /// hooks from. Only a trusted host's report can block a change to those hooks.
     pub(crate) is_trusted: bool,
     /// The reason why the host cannot load hook changes at present.
     pub(crate) fault: Option<String>,
     /// The names of the hook files on the host's disk. Each overrides a hook of the same name that is stored in a key.
     pub(crate) local_hooks: Vec<String>,
-    /// The keys below the prefix whose hooks the host runs.
+    /// The keys below the prefix that define the hooks which the host runs.
     pub(crate) hook_keys: Vec<String>,
 }
 
@@ -103,7 +105,8 @@ impl HookPrefixes {
             .finish()
     }
 
-    /// Parses a query string. Returns none if it has no prefix, or an unknown parameter.
+    /// Parses a query string. Returns `None` if the `prefix` parameter is missing, or if a
+    /// parameter is unknown or invalid.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut query = Self::default();
 

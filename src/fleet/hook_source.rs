@@ -4,15 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The pseudo hook name under which reports and outcomes show the status of loading hooks from keys.
+/// The name of a pseudo hook that stands for loading hooks from keys. Host reports and change
+/// outcomes list it like a real hook.
 pub(crate) const SOURCE_NAME: &str = "hooks-from";
 
-/// The state of a host's `hooks-from`, as the host reports it.
+/// A host's report on loading hooks from cluster keys (the `hooks-from` setting).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HookSource {
     pub(crate) api: Api,
-    /// The prefixes, without a final slash.
+    /// The key prefixes from which the host loads hooks, without a trailing slash.
     pub(crate) prefixes: Vec<String>,
     /// The store index up to which the host has loaded changes of the hook keys.
     pub(crate) index: u64,
@@ -23,18 +24,19 @@ pub(crate) struct HookSource {
     pub(crate) rejected: Vec<RejectedHook>,
 }
 
-/// A hook stored in a key, whose current version a host refuses to run.
+/// A hook definition, stored in a key, that a host refuses to run in its current version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RejectedHook {
     pub(crate) key: String,
     /// The index or revision of the key's last write.
     pub(crate) index: u64,
     pub(crate) kind: Rejection,
-    /// The reason for the rejection, without the key. For a shadowed hook, this is the path of the local hook.
+    /// The reason for the rejection, without the key's name. If a local hook of the same name
+    /// overrides this hook, this is the path of the local hook.
     pub(crate) reason: String,
 }
 
-/// The cause of a [`RejectedHook`].
+/// The reason why a host does not load a hook that is defined in a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Rejection {

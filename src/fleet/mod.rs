@@ -7,7 +7,8 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The rate at which a restore from backup converts wall-clock time into the store's new revision.
+/// The number of revisions per second of wall-clock time. A restore from backup uses it to derive
+/// the store's new revision from the clock.
 ///
 /// The revision therefore jumps at a restore, which lets announcers recognize keys that came from a
 /// backup.

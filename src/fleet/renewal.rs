@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The endpoint at which an announcer sends one [`Renewal`] to the daemon of its host.
+/// The endpoint to which an announcer sends one [`Renewal`]. The daemon on the announcer's host
+/// serves it.
 pub(crate) const OWN_RENEWAL_PATH: &str = "/v2/self/renewal";
 
 /// The endpoint at which a daemon sends a list of renewals to a member.
@@ -20,7 +21,7 @@ pub(crate) struct Renewal {
     pub(crate) key: String,
     /// The `modifiedIndex` or `mod_revision` that the key must have.
     pub(crate) index: u64,
-    /// The TTL in seconds. A v3 key gets the TTL of its lease.
+    /// The new TTL of a v2 key, in seconds. A v3 key is renewed with the TTL of its lease instead.
     pub(crate) ttl: u32,
 }
 
@@ -30,7 +31,8 @@ pub(crate) struct RenewalResults {
     /// The index of each key after its renewal, in request order, or `None` if the key was not
     /// renewed.
     pub(crate) indices: Vec<Option<u64>>,
-    /// The revision at which any drain last changed. It may be stale unless at least one key was renewed.
+    /// The revision at which any drain last changed. It is guaranteed to be current only if at
+    /// least one key was renewed.
     pub(crate) drains: u64,
 }
 
@@ -38,9 +40,10 @@ pub(crate) struct RenewalResults {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RenewalReceipt {
-    /// The index that the key has now.
+    /// The key's index after the renewal.
     pub(crate) index: u64,
-    /// The revision of the last change of any drain.
+    /// The revision at which any host's drain last changed. It tells the announcer when to check
+    /// whether its own host is drained.
     pub(crate) drains: u64,
     /// The time until the announcer should send its next renewal.
     pub(crate) next_ms: u64,

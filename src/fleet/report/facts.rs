@@ -37,16 +37,16 @@ pub(crate) struct AnnouncerFacts {
     /// The reason why the announcer stopped. The daemon keeps it after the process has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stop: Option<StopCause>,
-    /// A follower hook that has not yet applied the last write or removal of the announced key.
+    /// A hook, such as a load balancer's, that watches the announced key and has not yet applied
+    /// the key's last write or removal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waits_for: Option<PendingFollower>,
 }
 
-/// The reason why an announcer stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StopCause {
-    /// systemd confirms that the stop was requested.
+    /// The service was stopped on purpose, according to systemd.
     Requested,
     Restart,
     Shutdown,
@@ -65,8 +65,10 @@ pub(crate) struct PendingFollower {
     pub(crate) is_failing: bool,
 }
 
-/// The watched keys and the progress of a follower: a hook, such as a load balancer's, that must
-/// apply a change of a service's key before the service's announcer proceeds.
+/// The watched keys and the progress of a follower.
+///
+/// A follower is a hook that watches announced keys, such as a load balancer's hook. After an
+/// announcer changes its key, it waits until the followers have applied that change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct FollowerFacts {
@@ -80,16 +82,18 @@ pub(crate) struct FollowerFacts {
     pub(crate) is_failing: bool,
 }
 
-/// A request for the followers that have not applied a change of a key.
+/// A query for the hooks that watch `key`, but have not yet applied a change to it.
 #[derive(Debug)]
 pub(crate) struct FollowerQuery {
     pub(crate) api: Api,
     pub(crate) key: String,
-    /// The index or revision that followers must have applied. It is at or after the change of the key.
+    /// The index or revision that the hooks watching `key` must have applied. It may be higher than
+    /// the index at which `key` changed.
     pub(crate) index: u64,
 }
 
-/// The response to a [`FollowerQuery`].
+/// The response to a [`FollowerQuery`]. It lists the hooks that have yet to apply a change of an
+/// announced key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct FollowerProgress {
@@ -143,12 +147,14 @@ pub(super) fn bound_progress(progress: &mut HookProgress) {
 }
 
 impl FollowerProgress {
-    /// Returns whether every follower has applied the change, which completes a withdrawal.
+    /// Returns whether every hook that watches the announced key has applied the change. A
+    /// withdrawal is complete only then.
     pub(crate) fn is_confirmed(&self) -> bool {
         !self.lacks_reports && self.pending.is_empty()
     }
 
-    /// Returns whether every follower has applied the change or is failing, which suffices for a new announcement.
+    /// Returns whether every hook that watches the announced key has applied the change or is
+    /// failing. Unlike a withdrawal, a new announcement does not wait for failing hooks.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

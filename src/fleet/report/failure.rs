@@ -21,7 +21,8 @@ pub(crate) struct StepFailure {
     /// The index or revision of the keys that the hook was applying.
     pub(crate) index: u64,
     pub(crate) api: Api,
-    /// The keys that the hook watched when it failed. Access to them decides who may read the output.
+    /// The keys that the hook watched when it failed. A caller's permissions on these keys
+    /// determine whether it may see `output`.
     pub(crate) keys: Vec<String>,
     pub(crate) output: StepOutput,
 }
@@ -41,7 +42,8 @@ pub(crate) struct ListedFailure {
 }
 
 impl StepFailure {
-    /// Truncates the texts. The keys stay whole, because a truncated key could let more users read the output.
+    /// Truncates the step, reason and output to the report limits. The hook's keys stay whole,
+    /// because they decide who may read the output, and a truncated key could admit more users.
     pub(super) fn bound(&mut self) {
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);

@@ -46,7 +46,8 @@ impl HookSource {
         })
     }
 
-    /// Truncates the texts and the list of rejections. Keeps the latest failures, because a change's outcome may depend on them.
+    /// Truncates the strings and the list of rejected hooks to their size limits. Keeps the most
+    /// severe and most recent rejections, because a change's outcome may depend on them.
     pub(super) fn bound(&mut self) {
         self.rejected
             .sort_by_key(|hook| Reverse((hook.level(), hook.index)));

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The path of the list of [`RenderingHook`]s.
+/// The API endpoint that lists the fleet's hooks with templates, as [`RenderingHook`]s.
 pub(crate) const RENDERING_HOOKS_PATH: &str = "/v2/fleet/rendering-hooks";
 
 /// The settings that determine how a hook renders its templates. They include neither key values nor commands.
@@ -32,7 +32,7 @@ pub(crate) struct StoredTemplate {
     pub(crate) is_ansible: bool,
 }
 
-/// A hook with templates, and the hosts on which it has the same inputs.
+/// A hook with templates, and a group of hosts that all render it from the same inputs.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RenderingHook {
     pub(crate) name: String,

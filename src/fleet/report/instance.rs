@@ -15,32 +15,37 @@ use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 /// requests that concern their own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 
-/// The maximum time by which a daemon's last request is expected to arrive after the daemon has been restarted.
+/// The longest expected delay between a daemon's restart and the arrival of the old process's last
+/// request.
 const LATENCY: Duration = Duration::from_secs(1);
 
-/// The maximum number of instances per host. At the limit, the least recently seen instance is evicted.
+/// The maximum number of daemon runs that are remembered per host. At the limit, the least recently
+/// seen run is evicted.
 const INSTANCES_MAX: usize = 256;
 
-/// One run of a daemon.
+/// One daemon process. A restarted daemon is a new instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Instance {
     pub(crate) id: u64,
     pub(crate) uptime: Duration,
 }
 
-/// The daemon instances that a member has seen, by host and id. At [`HOSTS_MAX`] hosts, a new host evicts another.
+/// The daemon processes that a member has seen, by host name and by each process's random id. Once
+/// [`HOSTS_MAX`] hosts are tracked, adding a host evicts another.
 #[derive(Default)]
 pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// No member has heard from the instance. Holds the time at which this member first looked for it.
+    /// No member has heard from this daemon process. Holds the time at which this member first
+    /// looked for the process.
     Missed(Instant),
 }
 
 impl Instance {
-    /// Returns the instance of this process. Its uptime counts from the first call.
+    /// Returns the random id and the uptime of this daemon process. The uptime counts from the
+    /// first call.
     pub(crate) fn own() -> Self {
         static OWN: LazyLock<(u64, Instant)> =
             LazyLock::new(|| (RandomState::new().hash_one(()), Instant::now()));
@@ -75,13 +80,14 @@ impl Sighting {
 }
 
 impl Sightings {
-    /// Records that the daemon instance `id` of `host` was running at `time`.
+    /// Records that the daemon process with the random ID `id` was running on `host` at `time`.
     pub(crate) fn hear(&mut self, host: &str, id: u64, time: Instant) {
         let last = self.find_heard(host, id).map_or(time, |old| old.max(time));
         *self.entry(host, id, last) = Sighting::Heard(last);
     }
 
-    /// Returns the last time at which an instance is known to have run.
+    /// Returns the last time at which the daemon process `id` is known to have been running on
+    /// `host`.
     pub(crate) fn find_heard(&self, host: &str, id: u64) -> Option<Instant> {
         match self.0.get(host)?.get(&id)? {
             Sighting::Heard(time) => Some(*time),
@@ -107,7 +113,7 @@ impl Sightings {
         }
     }
 
-    /// Drops the instances that have been silent for too long.
+    /// Forgets the daemon processes that have been silent for `RETENTION`.
     pub(crate) fn expire(&mut self, now: Instant) {
         self.0.retain(|_, instances| {
             instances.retain(|_, sighting| now - sighting.time() < RETENTION);

@@ -85,7 +85,7 @@ fn rank(item: &Item) -> Level {
     }
 }
 
-/// Returns the length of an item in a JSON list.
+/// Returns the number of bytes that `item` takes in a JSON list, including its comma.
 fn measure(item: &Item) -> usize {
     to_json(item).len() + 1
 }

@@ -6,24 +6,28 @@ use std::time::{Duration, Instant};
 
 use super::{DEAD, Item, Items, Level, NAME_BYTES_MAX, NOT_RUNNING, Push, clean};
 
-/// The time for which the hooks and services of an ended process stay listed.
+/// The time for which a process's hooks and services stay in the host's report after the process
+/// has exited.
 const RETENTION: Duration = Duration::from_secs(3600);
 
 /// The maximum number of tracked processes. At the limit, the process whose status expires first is evicted.
 const SOURCES_MAX: usize = 1024;
 
-/// The last push of each process, with the time at which it expires.
+/// The latest status that each local process has sent to the daemon, with the time at which the
+/// status expires.
 #[derive(Default)]
 pub(super) struct Statuses(BTreeMap<String, (Instant, Items)>);
 
 impl Statuses {
-    /// Returns whether `push` has the same items as the previous, unexpired push from the same process.
+    /// Returns whether the status update `push` has the same items as the previous, unexpired
+    /// update from the same process.
     pub(super) fn is_repetition(&self, push: &Push, now: Instant) -> bool {
         let known = self.0.get(&push.source);
         push.ttl > 0 && known.is_some_and(|(expiry, items)| now < *expiry && *items == push.items)
     }
 
-    /// Replaces the items of a process, and removes matching items that earlier processes have left behind.
+    /// Stores the statuses that a local process has sent, replacing its previous ones. Also removes
+    /// the statuses that earlier processes left behind for the same hooks and services.
     pub(super) fn push(&mut self, mut push: Push, now: Instant) {
         clean(&mut push.source, NAME_BYTES_MAX);
         push.items.bound();
@@ -66,7 +70,8 @@ impl Statuses {
             let mut items = items.clone();
             if now >= *expiry {
                 items.locks.clear();
-                // Mark the hooks as dead unless they reported "not running", which a cleanly stopped process does.
+                // The process has stopped sending its status, so mark its hooks as dead. Skip hooks
+                // that last reported "not running", because they stopped cleanly.
                 for hook in (items.hooks.iter_mut()).filter(|hook| hook.state != NOT_RUNNING) {
                     hook.outdate(DEAD, Level::Problem);
                 }

@@ -48,7 +48,7 @@ pub(crate) const FOLLOWERS_PATH: &str = "/v2/fleet/followers";
 /// The endpoint that lists the last failure of each hook of a host.
 pub(crate) const FAILURES_PATH: &str = "/v2/fleet/failures";
 
-/// The paths that a daemon serves only to root on its own host.
+/// The prefix of the API paths that a daemon serves only to the local root user.
 pub(crate) const LOCAL_PREFIX: &str = "/v2/local/";
 pub(crate) const STATUS_PATH: &str = "/v2/local/status";
 pub(crate) const OWN_REPORT_PATH: &str = "/v2/local/report";
@@ -61,8 +61,8 @@ pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
-/// The `Item::state` values of services and locks that the drain, reboot and rollout logic checks
-/// for.
+/// The values of `Item::state` for services and locks. Drains, reboots and rollouts depend on these
+/// exact strings.
 pub(crate) const ANNOUNCED: &str = "announced";
 pub(crate) const CUT_OFF: &str = "waiting for the cluster";
 pub(crate) const DRAINED: &str = "drained";
@@ -70,7 +70,7 @@ pub(crate) const WITHDRAWN: &str = "withdrawn for a turn";
 pub(crate) const STOPPING: &str = "stopping";
 pub(crate) const HOLDING: &str = "holding";
 
-/// The state of an item whose process was stopped.
+/// The reported state of a hook, service or other item whose process was stopped.
 pub(crate) const NOT_RUNNING: &str = "not running";
 
 /// The state of a hook whose process has ended without a clean stop.
@@ -88,13 +88,13 @@ pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
 /// The maximum length of a name or key in a report.
 const NAME_BYTES_MAX: usize = 253;
 
-/// The maximum length of an item's detail text.
+/// The maximum length of a free-form text in a host report, such as a warning or a failure reason.
 const DETAIL_BYTES_MAX: usize = 400;
 
 /// The maximum number of refused hosts in a report. At the limit, the oldest refusal is evicted.
 const REFUSED_MAX: usize = 16;
 
-/// The severity of a state.
+/// The severity of a status in a host's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {
@@ -118,16 +118,19 @@ pub(crate) struct Item {
     /// The index up to which a hook has handled changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) index: Option<u64>,
-    /// The key that stores this hook, qualified by its keyspace. `None` for a local hook.
+    /// The key that stores this hook's definition, with the prefix `v3:` for a v3 key. `None` for a
+    /// hook in a local file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
-    /// The state of loading hooks from keys. Set only on the `hooks-from` item.
+    /// The status of loading hook definitions from keys. Set only on the special item named
+    /// `hooks-from`.
     #[serde(default, rename = "hooksFrom", skip_serializing_if = "Option::is_none")]
     pub(crate) hooks_from: Option<HookSource>,
     /// The keys that store a hook's templates, each qualified by its keyspace.
     #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
-    /// The inputs of a hook's templates. Agents and daemons before 0.4.0 omit them.
+    /// The settings that determine how a hook renders its templates. Releases older than 0.4.0 omit
+    /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<inputs::TemplateInputs>,
     /// Whether the check of a drained or withdrawn service fails.
@@ -136,25 +139,28 @@ pub(crate) struct Item {
     /// The keyspace of a service. Announcers and daemons of 0.2.0 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) api: Option<Api>,
-    /// The stop delay of a service, in seconds.
+    /// The time that load balancers get to apply a change of the service's key (`--stop-delay`), in
+    /// seconds.
     #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
     pub(crate) stop_delay: Option<u64>,
-    /// Whether load balancers may still be catching up with the last write or removal of the service's key. This holds
-    /// during the stop delay, and while the announcer waits for a follower hook.
+    /// Whether load balancers may still be catching up with the last write or removal of the
+    /// service's key. True during `stop_delay`, and until the hooks that watch the key have applied
+    /// the change.
     #[serde(
         default,
         rename = "isSettling",
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub(crate) is_settling: bool,
-    /// The details of a service. Announcers and daemons before 0.4.0 omit them.
+    /// The details that a service's announcer reports. Announcers and daemons older than 0.4.0 omit
+    /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) announcer: Option<AnnouncerFacts>,
-    /// The watched keys and progress of a hook that service announcers wait for, such as a load
-    /// balancer's hook.
+    /// The hook's watched keys and progress, if announcers wait for this hook to apply their
+    /// changes, as they do for a load balancer's hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The keys and the progress of a state hook. Agents and daemons before 0.4.0 omit them.
+    /// The keys and the progress of a state hook. Agents and daemons older than 0.4.0 omit them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<HookProgress>,
     /// The last failure of a state hook.
@@ -190,7 +196,8 @@ pub(crate) struct Items {
 pub(crate) struct Push {
     /// An id that no other process of the host uses.
     pub(crate) source: String,
-    /// The seconds after which the process counts as ended, unless it pushes again.
+    /// The number of seconds without another update after which the daemon assumes that the process
+    /// has ended.
     pub(crate) ttl: u16,
     #[serde(flatten)]
     pub(crate) items: Items,
@@ -204,17 +211,20 @@ pub(crate) enum Role {
     Worker,
 }
 
-/// The report of one host.
+/// The status that one host sends to the cluster: its identity, and the state of its hooks,
+/// services and locks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Report {
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) hostname: Option<String>,
-    /// The host's network address. It comes from a member's peer address, and otherwise from the report's source address.
+    /// The IP address from which a member received this report. For a host that is a member itself,
+    /// listings fall back to its peer address.
     pub(crate) address: Option<String>,
     pub(crate) version: String,
-    /// The start of the daemon, in milliseconds since 1970. It tells two daemons with one name apart.
+    /// The time at which the daemon started, in milliseconds since 1970. It distinguishes two
+    /// daemons with the same name.
     pub(crate) started: i64,
     /// The daemon's [`instance::Instance`] id, which distinguishes daemons that started in the same millisecond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -222,7 +232,8 @@ pub(crate) struct Report {
     /// The digest of the host's machine id. Locksmith identifies the holders of the reboot lock by machine id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machine: Option<u64>,
-    /// Whether the daemon has started so recently that statuses may still be missing.
+    /// Whether the daemon started so recently that some local hooks and announcers may not have
+    /// sent it their status yet.
     #[serde(default)]
     pub(crate) is_starting: bool,
     /// The earliest expiry among the host's certificates, in seconds since 1970.
@@ -292,12 +303,12 @@ impl Item {
         self.key.as_deref().unwrap_or(&self.name)
     }
 
-    /// Returns the key of a service with its keyspace.
+    /// Returns the service's key for display. A v3 key gets the prefix `v3:`.
     pub(crate) fn label(&self) -> String {
         self.api.unwrap_or_default().label(self.key_or_name())
     }
 
-    /// Returns the state with its detail.
+    /// Formats the item's state as `state (detail)`, or as `state` if there is no detail.
     pub(crate) fn describe(&self) -> String {
         if self.detail.is_empty() {
             self.state.clone()
@@ -329,7 +340,7 @@ impl Item {
         }
     }
 
-    /// Limits the length of each text.
+    /// Truncates the item's text fields to their size limits.
     fn bound(&mut self, detail_bytes_max: usize) {
         let names = [&mut self.name, &mut self.state].into_iter();
         for name in names.chain(&mut self.key) {
@@ -355,7 +366,8 @@ impl Item {
 }
 
 impl Items {
-    /// Returns the state of the host's `hooks-from`, with `fault` set if the hook service is not running.
+    /// Returns the host's status in loading hooks from keys (`hooks-from`). Sets `fault` if the
+    /// hook service is not running.
     pub(crate) fn find_hook_source(&self) -> Option<HookSource> {
         self.hooks.iter().find_map(|item| {
             let mut source = item.hooks_from.clone()?;
@@ -389,7 +401,8 @@ impl Items {
         }
     }
 
-    /// Removes all failures, whose output may contain secrets.
+    /// Removes the failure details from every item, because their command output may contain
+    /// secrets.
     pub(crate) fn remove_failures(&mut self) {
         for item in self.lists_mut().into_iter().flatten() {
             item.failure = None;
@@ -398,7 +411,8 @@ impl Items {
 }
 
 impl Report {
-    /// Applies the limits of [`Items::bound`] to the whole report, except its name.
+    /// Sanitizes the report's strings, and truncates its strings and lists to their size limits.
+    /// Leaves the report's `name` unchanged.
     fn bound(&mut self) {
         let optional = self.hostname.iter_mut().chain(&mut self.address);
         for text in optional.chain(&mut self.refusal).chain([&mut self.version]) {
@@ -418,7 +432,8 @@ impl Report {
         self.items.bound();
     }
 
-    /// Carries items over from `earlier` as unknown while the daemon is starting, so that a restart does not hide faults.
+    /// Copies missing items from the `earlier` report while the daemon is starting, and sets their
+    /// state to unknown. Without them, a restart would hide faults.
     fn inherit(&mut self, earlier: &Self) {
         if !self.is_starting || earlier.started > self.started {
             return;

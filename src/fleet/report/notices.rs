@@ -39,7 +39,8 @@ pub(crate) struct Drift {
 }
 
 impl Notices {
-    /// Returns a line for each notice, except for files that were restored long ago.
+    /// Returns a line for each warning and each externally changed file. Omits a file if the hook
+    /// has restored it and the change is older than `DRIFT_WARNS_FOR`.
     pub(crate) fn describe(&self, now: Timestamp) -> Vec<String> {
         let drift = self.drift.iter().filter(|drift| drift.is_notable(now));
 
@@ -48,7 +49,8 @@ impl Notices {
         lines
     }
 
-    /// Truncates the texts and both lists to the report limits, keeping the most recent file changes.
+    /// Truncates the warnings and file changes, in length and number, to fit a report. Keeps the
+    /// most recent file changes.
     pub(super) fn bound(&mut self) {
         if self.warnings.len() > NOTICES_MAX {
             let more = self.warnings.split_off(NOTICES_MAX - 1).len();

@@ -13,13 +13,15 @@ use super::{
 };
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time after startup within which every local process pushes its status. `etcd-report.timer` takes up to 35 s.
+/// The time that local processes need to send their statuses to a newly started daemon. It allows
+/// for `etcd-report.timer`, which takes up to 35 s.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The version of the on-disk format of [`Summary`].
 const FORMAT: u32 = 1;
 
-/// The builder of this host's report. It persists when the daemon switches between member and standby.
+/// The builder of this host's status report. The same builder is kept when the daemon switches
+/// between member and standby.
 pub(crate) struct Reporter {
     state: Mutex<ReporterState>,
     /// A function that returns the earliest expiry of the certificates in use.
@@ -31,17 +33,21 @@ struct ReporterState {
     /// The base from which each report is built. Its item lists are empty.
     report: Report,
     statuses: Statuses,
-    /// The items from the daemon's previous run that have not been pushed again yet.
+    /// The status items saved by the daemon's previous run. During startup, they stand in for local
+    /// processes that have not resent their status yet.
     earlier: Items,
-    /// The time and the reason of the last refusal of another host's report.
+    /// When and why this member last refused another host's report.
     refusal: Option<(Instant, String)>,
-    /// The refused hosts, each with the time of its last attempt.
+    /// The hosts that this member has refused to enrol or to accept as standbys, each with the time
+    /// of its last attempt.
     refused: BTreeMap<u64, (Instant, RefusedHost)>,
-    /// The callbacks to run when a push changes the report. A callback is removed once it returns false.
+    /// The callbacks to run when a status update from a local process changes the report. A
+    /// callback is removed once it returns false.
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
 }
 
-/// The items that a member persists across restarts. Other hosts do not need this, because the members keep their reports.
+/// The statuses that a member saves to disk, to restore them after a restart. Workers and standbys
+/// save nothing, because the members keep their reports.
 #[derive(Serialize, Deserialize)]
 struct Summary {
     format: u32,
@@ -75,7 +81,7 @@ impl Reporter {
         report.role = role;
     }
 
-    /// Replaces the items of one process.
+    /// Replaces the statuses that one local process, such as an announcer, has reported.
     pub(crate) fn push(&self, push: Push) {
         let mut state = self.state();
         let now = Instant::now();
@@ -87,7 +93,9 @@ impl Reporter {
         }
     }
 
-    /// Calls `listener` after each push that changes the report, until it returns false. `listener` must not use this reporter.
+    /// Registers `listener`, which is called whenever a local process sends statuses that change
+    /// the report. The listener is removed once it returns false. It must not call back into this
+    /// reporter.
     pub(crate) fn add_listener(&self, listener: impl Fn() -> bool + Send + 'static) {
         self.state().listeners.push(Box::new(listener));
     }
@@ -97,7 +105,8 @@ impl Reporter {
         self.state().refusal = Some((Instant::now(), reason));
     }
 
-    /// Records that this member has refused the host `id`. Passing `None` clears the refusal.
+    /// Records that this member has refused to admit a host, for display in the member's report. If
+    /// `host` is `None`, clears the entry for `id`.
     pub(crate) fn set_refused(&self, id: u64, host: Option<RefusedHost>) {
         let refused = &mut self.state().refused;
         refused.remove(&id);
@@ -109,7 +118,6 @@ impl Reporter {
         }
     }
 
-    /// Returns the current report.
     pub(crate) fn report(&self) -> Report {
         let certificate_expiry = (self.find_expiry)();
         let state = &mut *self.state();
@@ -145,7 +153,8 @@ impl Reporter {
         report
     }
 
-    /// Loads the items of the previous run, which are reported as unknown during startup. Ignores an unknown format.
+    /// Loads the statuses that the daemon's previous run saved. During startup, they are reported
+    /// with the state "unknown". Does nothing if `json` has an unsupported format.
     pub(crate) fn restore(&self, json: &[u8]) {
         if let Ok(Summary {
             format: FORMAT,
@@ -161,7 +170,10 @@ impl Reporter {
     }
 }
 
-/// Encodes the items for [`Reporter::restore`]. The result changes only when an item or a fault comes or goes.
+/// Encodes the status items, so that [`Reporter::restore`] can load them after a restart.
+///
+/// Omits frequently changing details. The result therefore changes only when an item or a fault
+/// appears or disappears.
 pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
     items.omitted = 0;

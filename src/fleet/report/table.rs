@@ -30,23 +30,24 @@ pub(crate) struct Full;
 #[derive(Default)]
 pub(crate) struct Table {
     entries: BTreeMap<String, Entry>,
-    /// The length of all reports, as JSON.
+    /// The total size of all reports in bytes, when encoded as JSON.
     bytes: usize,
     /// The number of entries with a report.
     count: usize,
 }
 
-/// A host's report, with its age and whether its sender was authenticated.
 pub(crate) struct HeardReport {
     pub(crate) report: Arc<Report>,
     /// The time since the host's last report or heartbeat.
     pub(crate) age: Duration,
-    /// Whether the sender has authenticated under its name. `None` if a member before 0.4.0 relayed the report.
+    /// Whether the sender authenticated as the host that the report names. `None` if the report was
+    /// relayed by a member older than 0.4.0.
     pub(crate) is_proven: Option<bool>,
 }
 
 pub(super) struct Entry {
-    /// The time of the last report or heartbeat, or at which the host was forgotten.
+    /// The time of the host's last report or heartbeat. For a forgotten host, it is the time at
+    /// which the host was forgotten.
     pub(super) heard: Instant,
     /// The last time at which two daemons used this name.
     contested: Option<Instant>,
@@ -54,15 +55,16 @@ pub(super) struct Entry {
     received: Option<Instant>,
     /// The report with its digest, or `None` if this entry is the tombstone of a forgotten host.
     pub(super) report: Option<(u64, Arc<Report>)>,
-    /// Whether the sender has authenticated under its name.
+    /// Whether the sender authenticated as the host that the report describes.
     ///
-    /// `None` means that a member before 0.4.0 relayed the report, and may have dropped unknown
-    /// fields. Such a copy is replaced as soon as possible, even though its digest still matches.
+    /// `None` means that a member older than 0.4.0 relayed the report, and may have dropped unknown
+    /// fields. The relayed copy is replaced as soon as possible, even though its digest still
+    /// matches.
     is_proven: Option<bool>,
     bytes: usize,
 }
 
-/// An entry as one member sends it to another. Ages are in milliseconds.
+/// A host's entry in the report table, in the form that members exchange. Ages are in milliseconds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SharedEntry {
     pub(crate) name: String,
@@ -72,7 +74,8 @@ pub(crate) struct SharedEntry {
     /// The start time of the host's daemon, copied from [`Report::started`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     started: Option<i64>,
-    /// The digest of the report, or `None` for a host that was forgotten.
+    /// The digest of the host's report, or `None` if this entry is a tombstone for a deleted
+    /// report.
     digest: Option<u64>,
     #[serde(default, rename = "isProven", skip_serializing_if = "Option::is_none")]
     is_proven: Option<bool>,
@@ -113,8 +116,9 @@ impl Table {
     ) -> Result<(), Full> {
         let name = report.name.clone();
 
-        // Flag a name conflict if a daemon that started later has reported during this daemon's uptime. Start times alone
-        // are not enough, because a restarted daemon looks older if the clock was set back.
+        // Detect two daemons that use the same name: the stored report comes from a daemon that
+        // started later, and arrived while the current sender was running. Comparing start times
+        // alone is not enough, because a restarted daemon looks older if the clock was set back.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Arc<Report>)| {
@@ -145,7 +149,7 @@ impl Table {
         self.entries.get(name)?.digest()
     }
 
-    /// Lists all reports, by the name of their host.
+    /// Lists all reports, sorted by host name.
     pub(crate) fn list_heard(&self, now: Instant) -> Vec<HeardReport> {
         let to_heard = |entry: &Entry| {
             let (_, report) = entry.report.as_ref()?;
@@ -168,7 +172,7 @@ impl Table {
         })
     }
 
-    /// Returns whether two daemons have recently used a name.
+    /// Returns whether two different daemons have recently reported under the host name `name`.
     pub(crate) fn is_contested(&self, name: &str, now: Instant) -> bool {
         self.entries
             .get(name)
@@ -203,11 +207,12 @@ impl Table {
 
     /// Replaces a host's report with a tombstone, which propagates to the other members.
     pub(crate) fn forget(&mut self, name: &str, now: Instant) {
-        // Ignore the result, because a tombstone does not count towards the limits.
+        // Ignore the result. `insert` cannot refuse a tombstone, because tombstones do not count
+        // towards the table's size limits.
         let _ = self.insert(name.to_owned(), now, None, None, None);
     }
 
-    /// Drops the entries that are too old.
+    /// Drops the entries of hosts that have not been heard from for `RETENTION`.
     pub(crate) fn expire(&mut self, now: Instant) {
         self.entries
             .retain(|_, entry| now - entry.heard < RETENTION);
@@ -222,7 +227,7 @@ impl Table {
         entries.map(move |(name, entry)| entry.share(name, now))
     }
 
-    /// Returns an entry with its report.
+    /// Returns the entry of host `name`, including its full report, for sending to another member.
     pub(crate) fn read(&self, name: &str, now: Instant) -> Option<SharedEntry> {
         self.entries.get(name).map(|entry| SharedEntry {
             report: entry
@@ -233,9 +238,12 @@ impl Table {
         })
     }
 
-    /// Merges an entry from another member. Returns the host's name if its full report must be fetched.
+    /// Merges an entry from another member. Returns the host's name if its full report must be
+    /// fetched.
     ///
-    /// Ages count back from `asked`, the time of the request, so that an entry never gets younger by passing between members.
+    /// The entry carries ages instead of timestamps. They are subtracted from `asked`, the time at
+    /// which this member requested the entry, so that network delay never makes the entry look
+    /// newer.
     pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
         if !is_valid_name(&shared.name) {
             return None;
@@ -249,9 +257,9 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host. If a daemon with another start time reported to the other
-            // member while the known daemon kept reporting, both daemons are running under one
-            // name.
+            // Detect a cloned host: two daemons with different start times that report under one
+            // name. Both must be running if the daemon known here reported before and after the
+            // daemon in `shared`.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -277,7 +285,8 @@ impl Table {
             return Some(shared.name);
         }
 
-        // Ignore a full table, because the member that the host polls will eventually refuse the report too.
+        // Drop the relayed report silently if the table is full. The host still finds out, because
+        // the member that it polls will eventually refuse the report too.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None

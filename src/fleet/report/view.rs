@@ -23,7 +23,8 @@ const EXPIRY_WARNING: i64 = 30 * DAY;
 /// The remaining lifetime below which a certificate is reported as a problem, in seconds.
 const EXPIRY_PROBLEM: i64 = 7 * DAY;
 
-/// The maximum length of a rollout's or reboot's detail text. It fits a reason and a complete suggested command.
+/// The maximum length of the detail text for a rollout or a reboot. It leaves room for a reason and
+/// a complete suggested command.
 const RECORD_DETAIL_BYTES_MAX: usize = 2000;
 
 /// All hosts, as one member sees them.
@@ -44,7 +45,6 @@ pub(crate) struct View {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RebootHolder {
     pub(crate) machine_id: String,
-    /// The holder's host name, if known.
     pub(crate) host: Option<String>,
     /// The locksmith group of the lock, or `None` for the default group.
     pub(crate) group: Option<String>,
@@ -52,7 +52,7 @@ pub(crate) struct RebootHolder {
     pub(crate) is_worker: bool,
 }
 
-/// One host in the view.
+/// The status of one host, combined from the cluster's records and the host's last report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Host {
@@ -112,14 +112,12 @@ pub(crate) struct Enrolment {
     pub(crate) token: String,
 }
 
-/// The drains of a host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Drain {
     /// The reasons for all of the host's drains, separated by semicolons.
     pub(crate) reason: String,
 }
 
-/// A warning or a problem of a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Problem {
     pub(crate) level: Level,
@@ -127,7 +125,7 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// The subject of a [`Problem`].
+/// The category of a [`Problem`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Check {
@@ -147,7 +145,8 @@ pub(crate) enum Check {
 }
 
 impl View {
-    /// Returns a holder's host name. If the lock has no name, looks for a unique host with the holder's machine id.
+    /// Returns the host name of a holder of the reboot lock. If the lock does not record the name,
+    /// looks it up by machine id, which must match exactly one host.
     pub(crate) fn name_holder<'a>(&'a self, holder: &'a RebootHolder) -> Option<&'a str> {
         holder.host.as_deref().or_else(|| {
             let machine = Some(digest_machine_id(&holder.machine_id));
@@ -246,7 +245,8 @@ impl Host {
         }
     }
 
-    /// Returns the host's items and rollouts, each with its kind.
+    /// Returns the statuses of the host's hooks, rollouts, services, locks and backups, each with
+    /// its kind.
     pub(crate) fn list_items(&self) -> impl Iterator<Item = (Check, &Item)> {
         let lists = [
             (Check::Hook, &self.items.hooks),
@@ -288,8 +288,8 @@ impl Host {
         let (level, check, what) = if host.role == super::Role::Standby {
             (Level::Problem, Check::Name, "the standby")
         } else {
-            // Only warn, because anyone who can reach the port can cause a refused enrolment. A reinstalled worker is also
-            // refused for a minute.
+            // Only warn, because a refused enrolment need not be a fault. Anyone who can reach the
+            // port can cause one, and a reinstalled worker is routinely refused for a minute.
             (Level::Warning, Check::Enrolment, "the enrolment of")
         };
 
@@ -469,7 +469,7 @@ pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview)
     }
 }
 
-/// Returns the state of a host in a rollout, and its severity.
+/// Returns the label and the severity with which to display a host's state in a rollout.
 fn rate_participant(rollout: &ListedRollout, host: &ListedHost) -> (&'static str, Level) {
     let is_down = host
         .service_fault
@@ -531,7 +531,8 @@ fn explain_participant(rollout: &ListedRollout, host: &ListedHost) -> String {
     details.join(", ")
 }
 
-/// Adds the reports to the hosts that the cluster has `recorded`, and diagnoses each host.
+/// Merges the reports in `table` into `recorded`, the hosts that the cluster already knows. Returns
+/// the hosts with their problems diagnosed.
 pub(crate) fn list_hosts(
     mut recorded: BTreeMap<String, Host>,
     table: &Table,
@@ -566,7 +567,7 @@ pub(crate) fn list_hosts(
     hosts
 }
 
-/// Formats an age in its largest unit.
+/// Formats an age in whole seconds, minutes or hours, such as `90 s` or `5 min`.
 pub(crate) fn format_age(seconds: u64) -> String {
     match seconds {
         ..120 => format!("{seconds} s"),

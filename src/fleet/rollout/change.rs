@@ -10,7 +10,8 @@ use super::{
     Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RolloutStep, StepOrigin,
 };
 
-/// The limit on rollout registrations in a cluster. The same limit applies separately to drained hosts.
+/// The maximum number of hooks that take part in rollouts, summed over all hosts. The same limit
+/// applies separately to the number of host records, such as those of drained hosts.
 pub(super) const RECORDS_MAX: usize = 20_000;
 
 /// The maximum number of rollouts that one host may register in.
@@ -47,7 +48,9 @@ pub(crate) enum FleetRequest {
     },
 }
 
-/// A request to change the fleet records. Below cluster version 6, the request itself is written to the Raft log.
+/// A request to change the replicated state of rollouts, drains and reboots. Below cluster version
+/// 6, the request itself is written to the Raft log. Later versions log the leader's decision
+/// instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(
@@ -82,8 +85,8 @@ pub(crate) enum Change {
         /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host's rollout registrations and drains. A rollout that the host has halted
-    /// normally stays halted while it has other hosts.
+    /// Removes a host from all rollouts, and ends its drains. A halt that the host has caused
+    /// normally stays in effect for the remaining hosts.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.
@@ -129,7 +132,7 @@ impl Change {
     }
 }
 
-/// The reason for refusing a change.
+/// The reason why a rollout, drain or reboot request is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Refusal {
     #[error(

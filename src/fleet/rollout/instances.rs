@@ -3,14 +3,16 @@
 /// The maximum number of announced keys tracked per host, and of watched keys per hook.
 pub(super) const KEYS_MAX: usize = 64;
 
-/// A function that lists the keys with a TTL or a lease below a directory. The directory must end with a slash.
+/// A function that takes a directory, and lists the keys below it that have a TTL or a lease. The
+/// directory must end with a slash.
 pub(crate) type ListAnnounced<'a> = &'a dyn Fn(&str) -> Vec<String>;
 
 /// A key pattern that matches all instances of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ServicePattern<'a> {
     pub(super) directory: &'a str,
-    /// The required text after the path segment that names the instance. `None` matches any suffix.
+    /// The text that an instance's key must have after the instance's name. `None` matches any
+    /// text.
     suffix: Option<&'a str>,
 }
 

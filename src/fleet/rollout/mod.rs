@@ -1,16 +1,23 @@
-//! The messages, replicated records and rules of rollouts, drains and reboots. This module does no I/O.
+//! The messages, replicated records and rules of rollouts, drains and reboots. This module does no
+//! I/O.
 //!
-//! A *rollout* applies a key change to a few hosts at a time. A host needs a *turn* before it may disrupt its
-//! services. It requests turns and reports their results in messages called *steps*. A failure that is blamed on the
-//! change *halts* the rollout. After any other failure, the host is *set aside* and the rollout continues without it.
-//! A *follower* is a hook that watches service announcements, such as a load balancer's hook.
+//! A *rollout* applies a key change to a few hosts at a time. A host needs a *turn* before it may
+//! disrupt its services. It requests turns and reports their results in messages called *steps*. A
+//! failure that is blamed on the change *halts* the rollout. After any other failure, the host is
+//! *set aside* and the rollout continues without it. A *follower* is a hook that watches service
+//! announcements, such as a load balancer's hook.
 //!
-//! - `step` and `news` have the messages between a host and the cluster, and `view` identifies a version of the keys.
-//! - `change` has the requests that change records, and `overview` has the records as the API shows them.
-//! - `progress` has what a host reports about a state hook, and `outcome` has what becomes of a change of keys.
-//! - From cluster version 6 on, `state` has the records, and the `coordinator` on the leader decides how they change.
-//! - `legacy` has the records and rules of cluster versions 4 and 5.
-//! - `instances` groups announced keys into services, and `semaphore` is the value of the reboot lock.
+//! - `step`, `news`: the messages between a host and the cluster.
+//! - `view`: the identifier of a version of the keys.
+//! - `change`: the requests that modify the records.
+//! - `overview`: the records as the API shows them.
+//! - `progress`: a host's report about a state hook.
+//! - `outcome`: the result of a key change.
+//! - `state`, `coordinator`: the records and rules from cluster version 6 on. The coordinator runs
+//!   on the leader.
+//! - `legacy`: the records and rules of cluster versions 4 and 5.
+//! - `instances`: the grouping of announced keys into services.
+//! - `semaphore`: the value of the reboot lock.
 
 pub(crate) mod advice;
 mod change;

@@ -14,7 +14,8 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 2048;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookFacts {
-    /// The hook's watched keys. Stored copies omit the first key, which already identifies the rollout.
+    /// The hook's watched keys. When the cluster stores this list, it omits the first key, which is
+    /// already part of the rollout's identity.
     pub(crate) keys: Vec<String>,
     /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: Vec<String>,
@@ -22,23 +23,28 @@ pub(crate) struct HookFacts {
     pub(crate) file: String,
     /// The keys that the host announces. The receiving member moves them to [`StepOrigin::services`].
     pub(crate) services: Vec<String>,
-    /// The last confirmation request ([`QueueStatus::probe`]) that the hook answered by rereading its file and keys.
+    /// The latest request to reread the hook file and keys ([`QueueStatus::probe`]) that the hook
+    /// has carried out.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
-    /// Whether the hook's service is already down.
+    /// Whether the hook's last change has failed and is not rolled back, so that its service counts
+    /// as already down.
     pub(crate) is_broken: bool,
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
     /// The failed step's last output lines, as sent by 0.3.0 agents. A 0.3.0 member writes them to the Raft log.
     pub(crate) output: String,
-    /// The failed step's output, as sent by agents after 0.3.0. The receiving member removes it, so it is never replicated.
+    /// The failed step's output, as sent by agents newer than 0.3.0. The receiving member clears
+    /// this field, so the output never reaches the Raft log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) step_output: Option<StepOutput>,
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
-    /// Whether `verify` was already failing before the change. `None` if it was not run; see [`TurnTerms::is_degraded`].
+    /// Whether `verify` was already failing before the change. `None` if this was not tested. It is
+    /// tested only if one of the host's services was down before the turn; see
+    /// [`TurnTerms::is_degraded`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
 }
@@ -47,12 +53,14 @@ pub(crate) struct HookFacts {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct StepOutput {
-    /// The digest of the keys with which the step has failed, as in `View::state`.
+    /// The digest of the keys that the hook was applying when the step failed. It has the same
+    /// format as `View::state`.
     pub(crate) state: String,
     pub(crate) text: String,
     /// The last journal lines of the units in the hook's `services`.
     pub(crate) journal: String,
-    /// Whether the hook has `show-output: readers`. Otherwise only root may read the text.
+    /// Whether users who may read the hook's keys may also read this output (`show-output:
+    /// readers`). If false, only root may read it.
     pub(crate) is_for_readers: bool,
 }
 
@@ -112,18 +120,22 @@ pub(crate) struct QueueStatus {
     /// Whether the host has returned from a drain, and the hook has yet to apply the current keys.
     pub(crate) is_behind: bool,
     pub(crate) place: QueuePlace,
-    /// Whether the host may skip the `healthy-for` period, because identical files have already stayed healthy on some host.
+    /// Whether the host may skip the default `healthy-for` period, because identical files have
+    /// already stayed healthy on some host. An explicit `healthy-for` still applies.
     pub(crate) skips_hold: bool,
     /// The last good version of the keys, for a new host to use during a halt. Watch responses omit
-    /// it, because anyone may watch.
+    /// this field, because watching the queue needs no permission.
     pub(crate) last_good: Option<View>,
-    /// The conditions of the hook's turn. `None` below cluster version 6, and empty if the hook has no turn.
+    /// The facts that the hook needs during its turn, such as which services it may withdraw. Empty
+    /// if the hook has no turn, and `None` below cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
-    /// The digest of the keys that last succeeded on all hosts, which a rollback restores. Omitted from watches.
+    /// The digest of the keys that last succeeded on all hosts. A rollback restores the files
+    /// rendered from those keys. Watch responses omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proven: Option<String>,
-    /// Whether a service went down after the host applied its change. `None` below cluster version 6 and from older agents.
+    /// Whether a service went down after the host applied its change. `None` below cluster version
+    /// 6, or if the status comes from a release that lacks this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) has_lost_service: Option<bool>,
 }
@@ -150,7 +162,8 @@ pub(crate) struct ListedBlocker {
     /// A stable name, such as `last-instance` or `failing-follower`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether the wait needs a repair or an operator, because no pending turn will end it.
+    /// Whether the host will stay blocked until something is repaired or an operator steps in,
+    /// because no pending turn will unblock it.
     pub(crate) is_stuck: bool,
     /// The command that ends the wait.
     pub(crate) command: Option<String>,
@@ -182,7 +195,8 @@ impl ListedBlocker {
     }
 }
 
-/// A request to wait until a hook's queue status differs from `known`. If `group` is `None`, it watches the host's reboot.
+/// A request to wait until a queue status differs from `known`. It watches the host's hook in the
+/// rollout `group`, or the host's reboot if `group` is `None`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TurnWatch {
     pub(crate) group: Option<Group>,
@@ -206,7 +220,8 @@ pub(crate) enum OutCause {
     Drained,
 }
 
-/// The drain parameters that make a reboot wait in the queue until it is safe.
+/// The extra parameters of a drain request for a reboot. With them, the reboot is queued until the
+/// host can safely go down.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct RebootQueueing {
@@ -228,8 +243,8 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// Key prefixes whose overlapping rollouts should be listed too. A prefix is ignored unless the
-    /// caller may read it.
+    /// Additional key prefixes. Rollouts whose keys overlap one of them are listed too. A prefix is
+    /// ignored unless the caller may read it.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,

@@ -30,7 +30,7 @@ pub(crate) enum ChangeOutcome {
     },
 }
 
-/// A possible cause of a failure.
+/// A possible cause of a hook's failure: a key change, or an edit of the hook itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Suspect {
@@ -59,11 +59,13 @@ pub(crate) enum AutomaticUndo {
     },
 }
 
-/// The way in which a change was superseded.
+/// The result of a change whose values were overwritten by a later change before all hooks had
+/// applied them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Supersession {
-    /// The hooks applied the later change's values. A client that waits for this change gets the later change's result.
+    /// The hooks applied the later change's values. A client that waits for the superseded change
+    /// gets the later change's result.
     LaterApplied,
     /// A hook failed with the later change's values.
     LaterFailed,
@@ -85,7 +87,8 @@ pub(crate) enum HookStage {
     RollingBack,
     Applied,
     Failed,
-    /// The hook may not apply the change, because a failure on another host has halted the rollout.
+    /// The hook is not allowed to apply the change, because a failure on another host has halted
+    /// the rollout.
     Halted,
     /// The hook cannot attempt the change, for example because it is not running.
     Unable,
@@ -113,13 +116,15 @@ pub(crate) struct HookResult {
     pub(crate) reason: Option<String>,
 }
 
-/// A query for the progress of the hooks that `change` affects, or of all state hooks under `prefixes` if it is `None`.
+/// A query for the progress of hooks. It selects the hooks that `change` affects or, if `change` is
+/// `None`, all state hooks under `prefixes`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ProgressQuery {
     pub(crate) change: Option<u64>,
     pub(crate) api: Api,
-    /// Prefixes or keys that the caller may read.
+    /// The prefixes or keys whose hooks are of interest. The query is denied unless the caller may
+    /// read all of them.
     pub(crate) prefixes: Vec<String>,
 }
 
@@ -137,7 +142,8 @@ pub(crate) struct ChangeProgress {
     pub(crate) is_rolling_back: bool,
     /// The queried prefixes that no hook watches. In a query for a change, only the changed keys are considered.
     pub(crate) unwatched: Vec<String>,
-    /// In a query for prefixes, the IDs of their changes that are in progress, the oldest first.
+    /// The IDs of the changes in progress below the queried prefixes, oldest first. Set only in a
+    /// query for prefixes.
     pub(crate) in_progress: Vec<u64>,
     /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
@@ -155,7 +161,6 @@ pub(crate) struct ListedChange {
 }
 
 impl ChangeOutcome {
-    /// Returns the outcome's display name.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::InProgress => "in progress",
@@ -167,7 +172,7 @@ impl ChangeOutcome {
 }
 
 impl HookStage {
-    /// Returns whether the hook may yet apply the change without a repair.
+    /// Returns whether the hook may still apply the change without an operator's intervention.
     pub(crate) fn is_pending(self) -> bool {
         matches!(
             self,

@@ -18,7 +18,8 @@ pub(crate) struct Overview {
     pub(crate) out: Vec<ListedOut>,
     #[serde(default)]
     pub(crate) reboots: Vec<ListedReboot>,
-    /// Whether the coordinator bases its decisions on observed service health. True from cluster version 6 on.
+    /// Whether the leader schedules rollouts and reboots from the observed health of services. True
+    /// from cluster version 6 on.
     #[serde(default)]
     pub(crate) has_coordinator: bool,
     /// The known service instances, including those that are currently down.
@@ -42,7 +43,7 @@ pub(crate) struct ListedInstance {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ServiceFault {
     pub(crate) reason: String,
-    /// Whether the coordinator has stopped waiting for the service.
+    /// Whether the service has stayed down, and the rollout no longer waits for it to recover.
     pub(crate) is_final: bool,
 }
 
@@ -106,8 +107,9 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether a new or edited hook file is to blame rather than the values, which work with a different file.
-    /// Only hosts with the failed file, or a file suspected of the same mistake, are then halted.
+    /// Whether the failure is blamed on a new or edited hook file, because the same values work
+    /// with a different hook file. If so, the halt applies only to hosts that have the failed file,
+    /// or a file suspected of the same mistake.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The `etcdctl` command that ends the halt, for display in the web console.
@@ -118,8 +120,8 @@ pub(crate) struct ListedHalt {
     pub(crate) suspects: Option<Vec<Suspect>>,
 }
 
-/// A host's status in a rollout. `index` and `state` identify the version of the keys that `phase`
-/// refers to.
+/// A host's status in a rollout. `phase` is the host's progress with one version of the keys.
+/// `index` is that version's store index, and `state` is its digest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedHost {
@@ -147,8 +149,8 @@ pub(crate) struct ListedHost {
     /// Whether an operator has drained the host.
     #[serde(default)]
     pub(crate) is_drained: bool,
-    /// Whether the host's last request used the old format, which does not describe the hook. This
-    /// is true for a 0.2.0 agent, and for a request made below cluster version 5.
+    /// Whether the host's last request used the old format, which omits the hook's settings. Hosts
+    /// that run release 0.2.0 use that format, and so does every request below cluster version 5.
     #[serde(default)]
     pub(crate) lacks_rule: bool,
     #[serde(default)]
@@ -184,11 +186,12 @@ pub(crate) struct OwnRecords {
     /// The rollouts in which the host holds a turn and is currently running its command.
     #[serde(default)]
     pub(crate) running: Vec<Group>,
-    /// The host's services that have failed over elsewhere and need not come back, as keys normalized by `to_service_keys`.
+    /// The keys of the host's services that have failed over to another host, and so need not come
+    /// back. The keys are normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
     /// The service keys that load balancers and other watching hooks must drop before the host
-    /// reboots. The keys are normalized by `to_service_keys`.
+    /// reboots. The keys have no `v3:` prefix and no leading slash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) needs_followers: Vec<String>,
     /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
@@ -196,7 +199,6 @@ pub(crate) struct OwnRecords {
     pub(crate) has_shared_queue: bool,
 }
 
-/// The drains of one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostDrains {
     pub(crate) host: String,
@@ -225,7 +227,8 @@ impl ListedHalt {
 }
 
 impl ListedHost {
-    /// Returns whether the host's hook is on hold, keeping the files that it rendered from a previous cluster.
+    /// Returns whether the host's hook has applied no keys from this cluster, and is keeping the
+    /// files that it rendered from a previous cluster.
     pub(crate) fn is_held(&self) -> bool {
         self.state == View::NONE
     }

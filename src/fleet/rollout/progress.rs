@@ -1,4 +1,5 @@
-//! The keys that a state hook watches, and its progress with their changes, as its host reports them.
+//! Defines what a host reports about each state hook: the keys that the hook watches, and how far
+//! it has got in applying their changes.
 
 use std::ops::Not;
 
@@ -48,11 +49,12 @@ pub(crate) struct HookProgress {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookFailure {
-    /// The store index of the keys in the first failed attempt.
+    /// The store index at which the keys were read for the first failed attempt.
     pub(crate) first_index: u64,
-    /// The highest store index at which the keys are known to fail.
+    /// The highest store index at which the hook is known to fail with its keys.
     pub(crate) index: u64,
-    /// The failed step and its result. Excludes command output and key values, because it is stored in the Raft log.
+    /// The failed step and its result. This text is stored in the Raft log, so it excludes command
+    /// output and key values.
     pub(crate) reason: String,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_rolling_back: bool,

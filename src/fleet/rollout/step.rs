@@ -1,7 +1,8 @@
 //! The API requests that change rollouts and drains, and their response.
 //!
-//! Each request carries `seen`, the last fleet revision that its sender knows. The request has no effect on a record
-//! that has changed since that revision, so a delayed duplicate cannot undo a newer request.
+//! Each request carries `seen`, the latest revision of the rollout and drain records that its
+//! sender knows. The request has no effect on a record that has changed since that revision, so a
+//! delayed duplicate cannot undo a newer request.
 
 use std::fmt;
 
@@ -43,7 +44,6 @@ impl Phase {
         matches!(self, Self::RolledBack | Self::Rejected)
     }
 
-    /// Returns the phase's display name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Applied => "applied",
@@ -57,7 +57,7 @@ impl Phase {
     }
 }
 
-/// The condition of a host that asks for a turn.
+/// The state of a host's files at the time that the host requests a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Condition {
@@ -69,7 +69,7 @@ pub(crate) enum Condition {
     Unfinished,
 }
 
-/// A host's report, or its request for a turn.
+/// A message from a host to its rollout: a progress report, or a request for a turn.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(
     tag = "kind",
@@ -84,7 +84,7 @@ pub(crate) enum RolloutStep {
     Ask {
         view: View,
         condition: Condition,
-        /// Whether these same values have already broken the host, which cannot roll back.
+        /// Whether the host has already failed with these same key values, and cannot roll back.
         is_retry: bool,
         /// Whether the host has timed out waiting for higher-priority hosts to take their turns.
         is_overdue: bool,
@@ -135,7 +135,8 @@ pub(crate) struct Request {
     pub(crate) at_once: u32,
     pub(crate) recursive: bool,
     pub(crate) step: RolloutStep,
-    /// The hook's details, which 0.2.0 agents do not send. Serialized as `facts`, because [`Group`] already uses `hook`.
+    /// The hook's details, which 0.2.0 agents do not send. The JSON field is named `facts`, because
+    /// the same object has the `hook` field of [`Group`].
     #[serde(rename = "facts", default, skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<HookFacts>,
 }
@@ -156,7 +157,7 @@ pub(crate) struct HostStep {
     pub(crate) request: Request,
 }
 
-/// An operator's `resume` of a rollout, or `release` of a host's turn.
+/// An operator's request to resume a halted rollout, or to release a host's turn.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
     #[serde(flatten)]
@@ -183,7 +184,8 @@ pub(crate) struct DrainOrder {
     /// The parameters for queueing a reboot. If `reason` is `None`, the reboot leaves the queue. Needs cluster version 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<RebootQueueing>,
-    /// The last fleet revision that the sender has seen. Defaults to the current revision.
+    /// The latest revision of the rollout and drain records that the sender has seen. Defaults to
+    /// their current revision.
     pub(crate) seen: Option<u64>,
 }
 
@@ -196,14 +198,15 @@ pub(crate) struct Response {
     /// The sender's queue status. `None` below cluster version 5, and for 0.2.0 agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) news: Option<QueueStatus>,
-    /// The exact reason for a wait, which `verdict` only approximates for older clients.
-    /// For an accepted drain or override, this is instead a warning about the outage that it causes.
+    /// The exact reason for a wait. `verdict` holds only an approximation, which older clients
+    /// understand.
+    ///
+    /// For an accepted drain or override, this field instead warns about the resulting outage.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocker: Option<ListedBlocker>,
 }
 
 impl Response {
-    /// Creates a response without a queue status or a blocker.
     pub(crate) fn new(revision: u64, verdict: Verdict) -> Self {
         Self {
             revision,
@@ -244,8 +247,8 @@ pub(crate) enum Obstacle {
     Recursive { host: String },
     /// The requesting host is drained for a reboot.
     Rebooting,
-    /// `host` is out of service, and the `at-once` limit allows no further host to be taken out.
-    /// If another hook is running on the requesting host, `host` names the requesting host itself.
+    /// The requester must wait, because `host` is out of service and the `at-once` limit is
+    /// reached. `host` is the requester itself if another of its hooks is running.
     Out { host: String, cause: OutCause },
     /// The requester has the last announced instance of `service`, and must wait for the instance on `host` to return.
     #[serde(rename = "last-instance")]

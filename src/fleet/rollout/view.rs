@@ -28,13 +28,14 @@ pub(crate) struct View {
     pub(crate) state: String,
     /// The digest of the rendered files, which may differ between hosts.
     pub(crate) content: String,
-    /// The keys that the host lacks permission to read. The receiving member checks and clears this before replication.
+    /// The part of the keys that the host lacks permission to read. The member that receives the
+    /// request checks this field and then clears it, so it is never replicated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
 }
 
-/// The part of a hook's keys that permissions hide from a host. Hidden keys would make the host's digest differ from
-/// other hosts' digests, which could be mistaken for a newer version.
+/// The part of a hook's keys that a host lacks permission to read or watch. The host's digest then
+/// differs from that of other hosts, and must not be mistaken for a newer version of the keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Gap {
@@ -50,8 +51,8 @@ impl View {
     /// The placeholder digest for a host that has applied no keys from this cluster.
     pub(crate) const NONE: &str = "none";
 
-    /// Returns the view of a host that has applied no keys from this cluster.
-    /// Its index is 0, so it neither completes a rollout nor ends a halt.
+    /// Returns the placeholder for a host that has applied no keys from this cluster. Its index is
+    /// 0, so reporting it neither completes a rollout nor ends a halt.
     pub(crate) fn none() -> Self {
         let [state, content] = [Self::NONE; 2].map(String::from);
         Self {

@@ -33,7 +33,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             state.rollouts.insert(group.clone(), finished);
         }
 
-        // Remove the output that cluster version 5 has stored, because it may contain secrets.
+        // Clear the failed command's output, because it may contain secrets. Only halts from
+        // cluster version 5 still have that output.
         let has_output = rollout
             .ended_halt
             .as_ref()
@@ -117,7 +118,8 @@ fn finish_rollout(
     Some(finished)
 }
 
-/// Returns whether the rollout must wait for `host`. It does not wait for drained, released, dead or faulty hosts.
+/// Returns whether the rollout must wait for `host`. It skips hosts that are dead or faulty, and
+/// hosts that an operator has drained or told it to continue without.
 pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let is_left_out =
         state.has_drain(host, Cause::Operator) || participant.priority == Priority::Released;
@@ -134,8 +136,8 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
     !is_left_out && !is_dead && !is_faulty
 }
 
-/// Returns the version of the keys that all required hosts have applied, provided that the services
-/// are up on at least one of them.
+/// Returns the version of the keys that every host has applied, ignoring hosts that the rollout
+/// does not wait for. Returns `None` if the hosts differ, or if a service is down on all of them.
 fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
     let expected = || {
         rollout
@@ -154,7 +156,7 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
     is_common.then_some(view)
 }
 
-/// Returns the version of the keys being rolled out, if it has got past the canary stage.
+/// Returns the version of the keys being rolled out, once a first host has applied it successfully.
 fn find_rolled_values(rollout: &Rollout) -> Option<&View> {
     if let RolloutState::Rolling { passed, .. } = &rollout.state {
         Some(passed)

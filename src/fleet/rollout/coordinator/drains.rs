@@ -7,20 +7,20 @@ use crate::fleet::rollout::change::{RECORDS_MAX, check_drain};
 use crate::fleet::rollout::state::{Absence, FleetState, Priority, QueuedReboot, Ticket};
 use crate::fleet::rollout::{Cause, RebootRequest, Refusal, Verdict};
 
-/// A request that begins a drain if `reason` is set, and ends it otherwise.
+/// A request to begin a drain, or to end the drain if `reason` is `None`.
 pub(super) struct Drain<'a> {
     pub(super) host: &'a str,
     pub(super) cause: Cause,
     pub(super) reason: Option<&'a str>,
     pub(super) seen: u64,
-    /// Whether the sender is trusted, so that other hosts' turns and reboots may have to wait for
-    /// this drain.
+    /// Whether the sender is trusted to make other hosts' turns and reboots wait for this drain.
     pub(super) is_trusted: bool,
     /// Whether the operator has forced the drain, even if it causes an outage.
     pub(super) is_forced: bool,
 }
 
-/// Begins or ends a drain.
+/// Begins a drain if `drain.reason` is set, and ends it otherwise. A new drain must first pass the
+/// safety checks.
 pub(super) fn set_drain(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -36,8 +36,8 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Run the safety checks for the reboot, and then remove it from the queue. Only 0.2.0
-        // agents request a reboot this way, and they do not support queueing.
+        // Run the safety checks for the reboot, but do not leave the reboot queued. Only hosts that
+        // run release 0.2.0 request a reboot this way, and they do not support queueing.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             state.update_host(host, |record| record.reboot = None);
@@ -93,7 +93,8 @@ pub(super) fn request_reboot(
     Ok(answer)
 }
 
-/// Validates the request, and returns whether no drain has changed since the revision that its sender has `seen`.
+/// Validates a drain request, and returns whether it is up to date. The request is outdated if any
+/// drain has changed since revision `drain.seen`.
 fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
     check_drain(drain.host, drain.reason)?;
 

@@ -11,7 +11,8 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The window for correlating failures, in seconds. Another host's failure up to this much earlier counts as simultaneous.
+/// The number of seconds by which another host's failure may precede this host's failure and still
+/// count as simultaneous.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -30,7 +31,8 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of instances that started failing at about the same time as the examined failure, or later.
+    /// The number of instances that started failing at about the same time as the instance on the
+    /// changed host, or later.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -42,7 +44,8 @@ enum Blame {
     Change(HaltKind),
     /// The host is at fault, so the rollout continues without it.
     Host(SetAside),
-    /// The failure does not affect the rollout, because the host is drained or new. It retries at its own pace.
+    /// The failure does not affect the rollout, because the host is drained or new. The host
+    /// retries on its own schedule.
     Nobody,
 }
 
@@ -125,8 +128,9 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // Detect a turn that changed no values, and so must have applied a local edit of the hook.
-    // Blame that edit, instead of mistaking the turn for a return to known-good values.
+    // Check whether the host's turn left the values unchanged. If so, the turn must have applied a
+    // local edit of the hook, and that edit is blamed. Without this check, the turn would look like
+    // a failed return to values that worked earlier.
     let has_same_values = rollout
         .known_good
         .first()
@@ -147,8 +151,9 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the service's failing and healthy instances on other hosts, as a control group for a failure at Unix time `since`.
-/// Skips instances that a change or a drain may have affected.
+/// Counts the service's failing and healthy instances on other hosts. The counts show whether the
+/// failure at Unix time `since` also hit hosts without the change. Skips instances that a change or
+/// a drain may have affected.
 pub(super) fn count_failing_peers(
     state: &FleetState,
     group: &Group,
@@ -218,7 +223,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // Also suspect the hook if the instance failed after the change began, even if it had been down before the turn.
+    // Also suspect the hook if the instance's current failure started after the change began. This
+    // applies even to an instance that was already down once before the turn.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -243,8 +249,8 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // Continue the rollout without this host if it is rolling back a live service. Otherwise
-        // the host would retry forever, and restart the service each time.
+        // If this host is rolling back a service that was working, continue the rollout without the
+        // host. This keeps the host from retrying forever, and restarting the service each time.
         let has_live_service = participant
             .state
             .turn()
@@ -257,17 +263,17 @@ fn assign_blame(
         };
     }
 
-    // Check whether an unrelated outage explains the failure. Skip this for a rejection, which comes from a template or its
-    // `check`, and so does not depend on the health of a service.
+    // Check whether an unrelated outage explains the failure. Skip this if a template or its
+    // `check` rejected the values, because neither depends on the health of a service.
     if let Some(turn) = participant.state.turn()
         && phase != Phase::Rejected
     {
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // Do not count the host as down if the hook's `verify` command passed before the
-            // change. All announced services were down, but the hook evidently manages another
-            // service, which was working.
+            // Do not count the host as down if the hook's `verify` passed before the change.
+            // Although all announced services were down, that result shows that the hook manages a
+            // different service, which was working.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);
@@ -335,7 +341,8 @@ fn fails_only_from_other_hooks(
         && missing.all(|(key, _)| is_kept_down(key) && !participant.disrupted.contains(key))
 }
 
-/// Assigns blame for a failure with known-good values: to the host the first time, and to the values if a second host fails.
+/// Decides what to blame when a host fails with values that worked earlier. The first such failure
+/// is blamed on the host. If a second host fails with the same values, the values are blamed.
 fn blame_in_recovery(rollout: &Rollout, host: &str, view: &View) -> Blame {
     let is_second = rollout
         .recovery_failure

@@ -28,7 +28,8 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Let a broken host retry the values that broke it despite any halt, because it has nothing to roll back to.
+        // Ignore halts for a host that is retrying values that already failed on it, because it has
+        // nothing to roll back to.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -100,7 +101,8 @@ impl Rollout {
         running
     }
 
-    /// Ends the halt if the `view` that `host` reports shows that the failed values have since been changed.
+    /// Ends the halt if `view`, as reported by `host`, shows that the bad values have been
+    /// replaced.
     pub(super) fn note_version(&mut self, host: &str, hook: &HookSettings, view: &View) {
         let Some(mut halt) = self.halts().next().cloned() else {
             return;
@@ -119,8 +121,9 @@ impl Rollout {
         let failed = self.participants.get(host);
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
-        // Suspect every untried hook file, because host-specific paths can give the same bad edit a different digest
-        // on each host.
+        // If the hook file may be at fault, also suspect the other hosts' hook files that have not
+        // run yet. Comparing digests is not enough, because host-specific paths can give the same
+        // bad edit a different digest on each host.
         let suspect_files = match self.active_halt() {
             // Keep the earlier list after a retry, so that files corrected in the meantime do not become suspects.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
@@ -144,7 +147,8 @@ impl Rollout {
         }
     }
 
-    /// Builds the halt for service `key` going down after `host` applied `view`. The caller fills in `revision` and `cause`.
+    /// Builds the halt record for a service (`key`) that went down after `host` applied the key
+    /// version `view`. The caller fills in `revision` and `cause`.
     pub(super) fn describe_loss(&self, host: &str, view: &View, key: &str, time: u64) -> Halt {
         let reason = format!("/{key} went down after the host had passed");
         Halt {
@@ -156,7 +160,9 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // Replace a halt caused by a hook file or a new host, because this failure is stronger evidence against the values.
+        // Replace an earlier halt for the same values if it was blamed on a hook file, or came from
+        // a hook that had never succeeded. The new failure is stronger evidence that the values are
+        // bad.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()
@@ -198,9 +204,9 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout only for hosts with the failed hook file or an untried new hook file.
-    /// Called when a new hook fails with values that work elsewhere, which points to its file as
-    /// the cause.
+    /// Halts the rollout only for hosts whose hook file is the one that failed, or is new and
+    /// untried. Called when a new hook fails with values that work on other hosts, which suggests a
+    /// mistake in the hook file.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -213,9 +219,9 @@ impl Rollout {
         });
     }
 
-    /// Re-evaluates the halt after `host` has successfully applied `view`. Success with the halted
-    /// values may end the halt, or limit it to suspect hook files. `before` is the host's previous
-    /// record.
+    /// Re-evaluates the halt after `host` has successfully applied `view`. If `view` has the values
+    /// that failed before, the halt may end, or may be narrowed to the hook files that could have
+    /// caused the failure. `before` is the host's previous record.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -226,22 +232,25 @@ impl Rollout {
         };
 
         if halt.host != host {
-            // End a halt caused by a new host, because success on this host shows that the values are not at fault.
+            // End the halt if it came from a hook's first run on another host. The same values have
+            // now succeeded on `host`, so they are not at fault.
             if halt.hook.is_new && !halt.is_of_file {
                 self.end_halt();
             }
             return;
         }
 
-        // Ignore a repeated `Applied` report, because a host keeps sending it even while its service is down.
+        // Do not take a repeated `Applied` report as a sign of recovery, because a host keeps
+        // sending that report even while its service is down.
         let is_repetition =
             before.state.phase() == Phase::Applied && view.content == halt.view.content;
         if is_repetition && matches!(halt.cause, HaltKind::LostService | HaltKind::FailedRecovery) {
             return;
         }
 
-        // If the host recovered by reverting its hook file, treat every other host's edited hook
-        // file as suspect, because no edit has been shown to work.
+        // If the host recovered by reverting its hook file, no edit of that file is known to work.
+        // Mark the edited hook files of all other hosts as suspect, so that the halt still applies
+        // to them.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -256,8 +265,9 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The host succeeded with the same values but different directories, so the directories caused the failure.
-            // Keep the halt for lagging hosts that still see the old directories.
+            // The host has now succeeded with the same values, and only the directories in the key
+            // tree differ. The old directories thus caused the failure, so keep the halt for
+            // lagging hosts that still see them.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -309,7 +319,9 @@ impl Rollout {
         }
     }
 
-    /// Returns a halt to replace `refuted`, if another host applied the same values and its service then went down.
+    /// Returns a new halt if another host's service went down after applying the values of
+    /// `refuted`. `refuted` is a halt that is ending, because the host that caused it has since
+    /// succeeded.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has succeeded with different files, those files are a fix. Do not halt again,
         // because the hosts that are down need that fix too.
@@ -338,8 +350,9 @@ impl Rollout {
         })
     }
 
-    /// Returns whether `hook` watches different keys than the hook that caused `halt`.
-    /// If so, their digests are not comparable, and `host` must wait until the failed host ends the halt.
+    /// Returns whether `host` must wait for the failed host to end `halt`, because their hooks
+    /// watch different keys. Digests of different keys cannot show whether `host` has the bad
+    /// values.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
@@ -347,9 +360,8 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Detects a mismatch of the `recursive` setting. If `hook` is not recursive, returns another
-    /// host whose hook is recursive. Returns `None` if any recursive host sees the same keys as
-    /// `view`.
+    /// Returns another host that sees different keys because its hook is recursive while `hook` is
+    /// not. Returns `None` if any host with a recursive hook sees the same keys as `view`.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
@@ -373,8 +385,9 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the file digests of untried new hooks, except on the host `except`. A new hook counts
-    /// if it is waiting for a turn, has not failed, and its file has not succeeded on any host.
+    /// Lists the hook file digests of the new hooks on all hosts other than `except`. A hook is
+    /// listed only if it is waiting for a turn, it has not failed, and its file has not succeeded
+    /// on any host.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

@@ -10,10 +10,12 @@ use crate::fleet::rollout::instances::KEYS_MAX;
 use crate::fleet::rollout::state::{FleetState, Health, Participant, Redundancy, ServiceInstance};
 use crate::fleet::rollout::{Change, RebootRequest};
 
-/// The time for which a deliberately stopped instance is still remembered, so that a stop and a start count as a restart.
+/// The time for which a deliberately stopped instance is remembered. If it starts again within this
+/// time, the stop counts as part of a restart.
 const STOP_GRACE: Duration = Duration::from_secs(7);
 
-/// The time without a report from its host after which an ephemeral instance is forgotten.
+/// How long a host may send no report before its instances announced with `--ephemeral` are
+/// forgotten.
 const EPHEMERAL_SILENCE: Duration = Duration::from_secs(10 * 60);
 
 /// Records the service instances listed in a request, so that they are known even if their host sends no reports.
@@ -37,7 +39,8 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // Ignore an unauthenticated sender if the host's daemon reports, so that a local user cannot add instances.
+    // If the host's daemon sends status reports, ignore the services listed in an unauthenticated
+    // request. Any local user could otherwise add instances.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }
@@ -181,7 +184,8 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // Fall back on the records to tell whether the host used to report, because restarting all members loses the reports.
+        // Count a host without a report as silent if the replicated records show that it used to
+        // report. The reports themselves are lost when all members restart.
         None => state
             .instances_of(host)
             .any(|(_, instance)| instance.is_reported),
@@ -238,7 +242,8 @@ fn observe_instance(
     } else if let Some(deadline) = evidence.find_deadline(key)
         && instance.is_reported
     {
-        // Stop expecting reports if the key is renewed without any, because the announcer is alive but cannot report.
+        // The announcer is missing from its host's report. If its key is still being renewed, the
+        // announcer is alive but cannot report, so stop expecting reports from it.
         instance.is_reported =
             !timers.was_renewed(Timer::Unreported(host.to_owned(), key.to_owned()), deadline);
     }
@@ -293,7 +298,8 @@ fn describe(instance: &mut ServiceInstance, announcer: &ObservedService) {
     instance.is_unproven = false;
 }
 
-/// Derives an instance's health from its key and its announcer's reported state. The key is current, but the report may lag.
+/// Derives a service instance's health from its announced key and from its announcer's last report.
+/// The report may be out of date, whereas the key is always current.
 fn rate(
     state: &FleetState,
     evidence: &Evidence<'_>,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::api::Api;
 use crate::fleet::rollout::KeyScope;
 
-/// Read access to the history and the keys.
+/// The read-only view of past key changes that the leader uses for rollout decisions.
 pub(crate) trait ChangeHistory {
-    /// Lists the changes of keys with a higher ID than `after`, the newest first.
+    /// Lists the changes whose ID is greater than `after`, newest first.
     fn list_changes(&self, after: u64) -> Box<dyn Iterator<Item = KeyChange> + '_>;
 
     fn find_change(&self, id: u64) -> Option<KeyChange>;
@@ -20,7 +20,7 @@ pub(crate) trait ChangeHistory {
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection>;
 }
 
-/// The reason why a change is not undone, as a phrase that follows "because".
+/// The reason why a change is not undone. Messages print the text after the word "because".
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UndoObjection(pub(crate) &'static str);
 

@@ -9,7 +9,8 @@ use crate::fleet::rollout::{Group, HookProgress};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HookReports {
     pub(crate) hosts: BTreeMap<String, ReportedHooks>,
-    /// Whether this member began collecting reports so recently that a missing or stale report does not imply a dead host.
+    /// Whether this member has only just begun to collect reports. If so, a missing or stale report
+    /// does not mean that the host is down.
     pub(crate) is_incomplete: bool,
 }
 
@@ -20,7 +21,8 @@ pub(crate) struct ReportedHooks {
     pub(crate) hooks: BTreeMap<Group, ReportedHook>,
     /// The status of the host's `hooks-from` source, which loads hook definitions from keys.
     pub(crate) source: Option<HookSource>,
-    /// Whether the host is authenticated and may read its `hooks-from` prefixes. Only then can a rejected hook cause an undo.
+    /// Whether the host is authenticated and may read its `hooks-from` prefixes. If not, a change
+    /// is never undone just because this host rejects a hook definition.
     pub(crate) is_source_trusted: bool,
     /// The key that stores each hook's definition, by hook name. Hooks defined in local files have no entry.
     pub(crate) hook_keys: BTreeMap<String, String>,

@@ -15,7 +15,8 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{Cause, Group, ListedChange};
 
 impl FleetState {
-    /// Returns a host's own drains, rollout registrations and turns.
+    /// Returns the records that concern `host`: its drains, the rollouts that it takes part in, and
+    /// the turns that it holds.
     pub(crate) fn own(&self, host: &str) -> OwnRecords {
         let list_groups = |is_listed: fn(&Participant) -> bool| {
             self.hooks_of(host)

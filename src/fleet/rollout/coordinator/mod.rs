@@ -1,14 +1,18 @@
-//! The coordinator: the rules of rollouts, drains and reboots from cluster version 6 on. `docs/rollouts.md` states them.
+//! Enforces the rules of rollouts, drains and reboots (see `docs/rollouts.md`) from cluster version
+//! 6 on.
 //!
-//! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three stages:
+//! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three
+//! stages, whose modules are named in parentheses:
 //!
-//! 1. It records what the hosts observe: the `health` of each instance, the `redundancy` of each service, the `roles`, and
-//!    the services of updated hosts (`watch`). It also notes the new changes in the `history` of the keys.
-//! 2. It carries out the request: one of a hook's `steps`, which may lead to `failures` and `halts`; one of the `drains`;
-//!    or a command of an `operator`, such as one of the `pauses`.
-//! 3. It ends the rollouts and absences that are complete (`completion`), and decides the outcomes of `changes`.
+//! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`),
+//!    and note new key changes (`history`).
+//! 2. Execute the request. It is a hook's rollout step (`steps`, `failures`, `halts`), a drain
+//!    (`drains`) or an operator's command (`operator`, `pauses`).
+//! 3. Finish the completed rollouts and host absences (`completion`), and decide the outcome of
+//!    each change (`changes`).
 //!
-//! The `queue` is computed from the records and the announcements alone, so every member can tell a host why it waits.
+//! The `queue` of waiting hosts is computed only from replicated records and announcements, so
+//! every member can tell a host why it waits.
 
 mod changes;
 mod completion;
@@ -53,7 +57,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
     timers: Timers,
-    /// The time at which the timers last restarted.
+    /// The time at which all timers were last reset: at the first decision, or after a gap of more
+    /// than `PAUSE_MAX` between decisions.
     started: Duration,
     last_decision: Option<Duration>,
     /// Whether every expected host has reported since `started`, or the wait for those reports has timed out.
@@ -63,13 +68,16 @@ pub(crate) struct Coordinator {
 /// The result of a request or of a timer tick.
 #[derive(Debug)]
 pub(crate) struct Decision {
-    /// The response, with `news` left unset. It is valid only once `state` is committed.
+    /// The response to the request, without the sender's queue status (`news`). The response is
+    /// valid only once `state` is committed.
     pub(crate) response: Response,
     /// The updated records to commit, or `None` if nothing changed.
     pub(crate) state: Option<FleetState>,
-    /// The keys that must still be announced when `state` is committed, because they take over another instance's traffic.
+    /// The keys of the service instances that take over the traffic of another instance. They must
+    /// still be announced when `state` is committed.
     pub(crate) required_announcements: Vec<String>,
-    /// The ID of a failed change that must be undone in the entry that commits `state`.
+    /// The ID of a failed change to undo. The undo must be committed in the same log entry as
+    /// `state`.
     pub(crate) undo: Option<u64>,
 }
 
@@ -127,7 +135,8 @@ impl Coordinator {
         })
     }
 
-    /// Returns whether a decision may soon depend on a report, so that the leader should gather reports and tick often.
+    /// Returns whether a decision may soon depend on the hosts' status reports. If so, the leader
+    /// should gather reports and run the coordinator more often.
     pub(crate) fn is_busy(&self, state: &FleetState) -> bool {
         let has_active_rollout = state.rollouts.values().any(|rollout| {
             let is_rolling = matches!(
@@ -274,7 +283,8 @@ fn carry_out_change(
             state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
         }
 
-        // Ignore these requests from cluster version 5, because the coordinator detects the same events itself.
+        // Ignore these requests, which only cluster version 5 needs. The coordinator itself detects
+        // which services a host has, and when they are back.
         Change::Return { .. } | Change::NoteServices { .. } => {}
     }
 

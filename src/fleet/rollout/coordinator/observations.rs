@@ -1,4 +1,5 @@
-//! The inputs of a decision other than the records: the time, the announcements, and the reports of the hosts.
+//! The coordinator's inputs besides its replicated state: the time, the service announcements, and
+//! the hosts' reports.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,15 +16,18 @@ pub(crate) const SILENCE: Duration = Duration::from_secs(10);
 /// The fleet as the leader sees it at one moment. Service keys are normalized by `to_service_keys`,
 /// so they have no `v3:` prefix and no leading slash.
 pub(crate) struct Observations<'a> {
-    /// The time on the leader's monotonic clock, from any origin.
+    /// The time on the leader's monotonic clock. Only differences between these times are
+    /// meaningful.
     pub(crate) now: Duration,
     /// The time in seconds since 1970.
     pub(crate) unix_time: u64,
-    /// The latest report of each host that is trusted to influence decisions.
+    /// The latest report of each trusted host. Reports from other hosts must not influence
+    /// decisions.
     pub(crate) hosts: &'a BTreeMap<String, ObservedHost>,
     /// A function that lists the keys with a TTL or a lease below a directory. The directory must end with a slash.
     pub(crate) list_announcements: &'a dyn Fn(&str) -> Vec<Announcement>,
-    /// A function that finds a hook which watches the given announced key, and reports that it cannot apply changes.
+    /// A function that takes an announced key, and finds a hook that watches the key but currently
+    /// cannot apply changes.
     pub(crate) find_failing_follower: &'a dyn Fn(&str) -> Option<FollowerName>,
     /// A function that returns whether a host holds the reboot lock.
     pub(crate) holds_reboot_lock: &'a dyn Fn(&str) -> bool,
@@ -39,7 +43,7 @@ pub(crate) struct Announcement {
     pub(crate) deadline: u64,
 }
 
-/// The last report of a host.
+/// A summary of a host's latest status report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedHost {
     /// The time since the host last confirmed this report.
@@ -60,7 +64,8 @@ pub(crate) struct ObservedService {
     /// The maximum time between two health check results.
     /// Zero if there is no check, and `None` if the announcer is too old to report it.
     pub(crate) check_period: Option<Duration>,
-    /// The announcer's `redundant` setting, if it is set.
+    /// The announcer's `redundant` setting: whether other instances can replace this instance.
+    /// `None` lets the cluster infer it.
     pub(crate) declared_redundant: Option<bool>,
     pub(crate) is_ephemeral: bool,
 }
@@ -145,7 +150,7 @@ impl<'a> Evidence<'a> {
         self.listing(directory).keys().cloned().collect()
     }
 
-    /// Returns the deadline of a key, or none if it is not announced.
+    /// Returns the expiry deadline of an announced key, or `None` if the key is not announced.
     pub(super) fn find_deadline(&self, key: &str) -> Option<u64> {
         let directory = &key[..=key.rfind('/')?];
         self.listing(directory).get(key).copied()

@@ -1,5 +1,7 @@
 //! The operator commands that end a halt or a wait.
-//! `seen` is the fleet revision that the operator last saw, and a command does not affect anything newer.
+//!
+//! The `seen` parameter is the revision of the rollout records that the operator last read. A
+//! command ignores anything that happened after that revision.
 
 use super::observations::Evidence;
 use super::queue::{Answer, Queue};
@@ -69,8 +71,10 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
     });
 }
 
-/// Removes all records of a host. A rollout that the host has halted stays halted while it has
-/// other hosts, unless the halt came from the hook's first run.
+/// Removes all records of a host.
+///
+/// If the host has halted a rollout, the halt stays in force for the remaining hosts. The exception
+/// is a halt caused by the hook's first run on this host.
 pub(super) fn forget(state: &mut FleetState, host: &str) {
     let groups: Vec<Group> = state
         .hooks_of(host)
@@ -130,7 +134,8 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the revision since which a participant may be delaying other hosts.
+/// Returns the revision since which other hosts may have been waiting for this host, or `None` if
+/// it delays no host.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

@@ -6,7 +6,7 @@ use super::history::{ChangeHistory, KeyChange};
 use crate::fleet::rollout::state::{FleetState, Participant, Pause, PausedUndo, Rollout};
 use crate::fleet::rollout::{Group, Refusal};
 
-/// Pauses or unpauses a rollout, without affecting any halt.
+/// Pauses or unpauses a rollout. A halted rollout stays halted.
 pub(super) fn set_pause(
     state: &mut FleetState,
     group: &Group,
@@ -46,11 +46,13 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
         let undo = change
             .undoes
             .and_then(|id| history.find_change(id))
-            // Do not exempt the undo of an undo, because it reapplies the original change.
+            // Do not let the undo of an undo bypass the pause, because it reapplies the original
+            // change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // Exempt only hosts that have applied all changes between the undone change and the undo. Any other host
-                // would pick up those changes along with the undo, despite the pause.
+                // Let the undo bypass the pause only on hosts that have applied every change made
+                // between the undone change and the undo. Any other host would pick up those
+                // changes along with the undo.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
@@ -71,8 +73,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Stops letting an undo through a paused rollout if a watched key has also changed outside the
-/// change history. Hosts would otherwise apply that change along with the undo.
+/// Stops an undo from bypassing a rollout's pause if a watched key also has a change that the
+/// history did not record. Hosts would apply that change along with the undo.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

@@ -16,10 +16,10 @@ use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstan
 /// The health check period assumed for an announcer that reports none: the default interval plus the default timeout.
 pub(super) const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
 
-/// The time that the result of a check may take to appear in its host's report.
+/// The time allowed for a health check's result to appear in the host's status report.
 pub(super) const REPORT_DELAY: Duration = Duration::from_millis(500);
 
-/// One instance of a service, with its host and its announced key.
+/// One instance of a service on a host. Despite the name, it is unrelated to cluster members.
 #[derive(Clone, Copy)]
 pub(super) struct Member<'a> {
     pub(super) host: &'a str,
@@ -68,7 +68,8 @@ pub(super) fn list_members<'a>(
     members
 }
 
-/// Updates the evidence of redundancy, and marks the instances whose service another host has taken over.
+/// Updates whether each instance counts as redundant, based on the other instances of its service.
+/// Also marks the instances whose service another host has taken over.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -80,7 +81,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // Detect a newly announced instance, because checks that passed before it appeared do not prove redundancy.
+        // Detect a newly announced instance. The other instances must then pass new health checks,
+        // because only checks made while both are announced show that the service is redundant.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -109,8 +111,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Recompute `had_peer` once the service's other instances are gone. A stale `true`
-            // would keep a later failover to a new instance from being detected.
+            // Recompute `had_peer` once the service's other instances are gone. While it is true,
+            // another host's announcement does not count as a failover, so a stale value would hide
+            // a real failover.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -130,8 +133,9 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // Ignore peers if this may be a demoted primary: its check is already failing, or the peer has only
-                // just appeared.
+                // Do not count another host's instance as a peer if it may have just replaced this
+                // instance as the primary. That is possible if this instance's check is already
+                // failing, or if the other instance has only just appeared.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -161,7 +165,8 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether another host has an instance in `members` whose health satisfies `is_wanted`.
+/// Returns whether `members` has a service instance that is on a different host than `member`, and
+/// whose health satisfies `is_wanted`.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -192,8 +197,9 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Returns `Checked` if the instance has passed a check or renewed its key since a peer appeared, and otherwise
-/// `Overlapping`.
+/// Rates the evidence that this instance runs at the same time as another instance of its service.
+/// Returns `Checked` if it has passed a health check or renewed its key since the other instance
+/// appeared, and `Overlapping` if not.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -213,7 +219,8 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Count only the time up to the host's last report, because a dead host reports no failed check.
+    // Count only the time up to the host's last report. The host may have died since then, in which
+    // case it could not report a failed check.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
@@ -236,7 +243,8 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
         return has_peer(member, members, Health::is_announced);
     }
 
-    // Trust an announcer that reports being down even though its key exists, because a key outlives a crash.
+    // If the key still exists but its announcer reports the service as down, believe the announcer.
+    // After a crash, the key remains until it expires.
     let report = evidence.observed.hosts.get(member.host);
     let has_stale_key = health == Health::Suspect
         && report
@@ -245,8 +253,10 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
     has_stale_key && has_peer(member, members, Health::is_passing)
 }
 
-/// Returns whether the instance must come back after the turn or drain that took it down. This
-/// holds if another instance was already announced beforehand, so that no failover has happened.
+/// Returns whether the instance is expected to come back after the turn or drain that took it down.
+///
+/// It is expected back if it had been announced alongside another instance. That other instance is
+/// then a peer, not a successor that took over in a failover.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

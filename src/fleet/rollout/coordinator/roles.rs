@@ -20,7 +20,7 @@ const COMPANIONS_MAX: usize = 16;
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
-    /// The key under which `host` announces the role.
+    /// The key under which `host` announces the single-host service.
     pub(super) key: &'a str,
 }
 
@@ -61,8 +61,9 @@ fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut
     }
 }
 
-/// Resumes monitoring the services that have come back after a demotion, such as the replica
-/// service of a former primary.
+/// Resumes monitoring a service that a host gave up when it was promoted, once the service is
+/// healthy again. An example is the replica service of a database host that was temporarily the
+/// primary.
 fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -81,8 +82,8 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // Stop monitoring the role that the host has handed over, so that a later promotion is
-                        // detected again.
+                        // Stop monitoring the service that the host has handed over, such as the
+                        // primary. This lets a later promotion of the host be detected again.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }
@@ -92,7 +93,8 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
     }
 }
 
-/// Returns the time needed for a host to report fresh health checks. A promoted replica may keep its old key for that long.
+/// Returns the time needed for a host to report fresh health checks. Until then, a replica that was
+/// promoted to primary may still appear as a healthy replica.
 fn proof_time(report: Option<&ObservedHost>) -> Duration {
     let report_age = report.map_or(Duration::ZERO, |report| report.age);
     longest_check_period(report) + REPORT_DELAY + report_age
@@ -108,13 +110,15 @@ pub(super) fn longest_check_period(report: Option<&ObservedHost>) -> Duration {
 }
 
 impl Role<'_> {
-    /// Returns whether the role has failed over from a previous holder.
+    /// Returns whether this single-host service, such as a database primary, has failed over from a
+    /// previous holder.
     pub(super) fn has_predecessor(&self) -> bool {
         self.instances()
             .any(|instance| instance.health == Health::TakenOver)
     }
 
-    /// Returns whether the role has lost its holder, and has no successor yet.
+    /// Returns whether this single-host role, such as database primary, has lost its holder and has
+    /// no successor yet.
     pub(super) fn is_vacant(&self) -> bool {
         let is_former_holder = |instance: &ServiceInstance| {
             instance.redundancy == Redundancy::Alone && !instance.health.is_passing()
@@ -122,7 +126,9 @@ impl Role<'_> {
         self.instances().next().is_some() && self.instances().all(is_former_holder)
     }
 
-    /// Returns whether taking this role may explain why instance `lost` stopped: no host has been seen to run both services.
+    /// Returns whether the host may have stopped the instance `lost` in order to take over this
+    /// service, as when a replica becomes the primary. Returns false if any host has been seen to
+    /// run both services together.
     pub(super) fn may_replace(&self, lost: &str) -> bool {
         !self
             .instances()

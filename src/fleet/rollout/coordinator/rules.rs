@@ -10,13 +10,15 @@ pub(crate) enum Rule {
     DownHostsFirst,
     /// Rule 3: an untried change goes to one healthy host at most.
     SingleCanary,
-    /// Rule 4: updated hosts stay under observation until the rollout ends.
+    /// Rule 4: the services of hosts that have applied the change are monitored until the rollout
+    /// ends.
     ObserveUpdated,
-    /// Rule 5: a service that starts in a turn and then dies fails the turn.
+    /// Rule 5: a turn fails if a service starts during the turn and then dies.
     DeathFailsTurn,
     /// Rule 6: hooks that watch a service, such as a load balancer's, must confirm each instance's withdrawal and return.
     FollowersConfirm,
-    /// Rule 7: a named service is withdrawn before the command, and announced again after `verify`.
+    /// Rule 7: each service in the hook's `services` setting is withdrawn before the command, and
+    /// announced again after `verify`.
     WithdrawFirst,
     /// Rule 8: time spent waiting does not count towards a hook's timeouts.
     WaitingIsNotFailing,

@@ -80,8 +80,8 @@ pub(super) fn take_step(
     Ok(answer)
 }
 
-/// Removes a host from a rollout, and removes the rollout if no host is left. In general, this does
-/// not end a halt that the host has caused.
+/// Removes a host from a rollout, and removes the rollout if no host is left. A halt that the host
+/// has caused normally stays in effect for the remaining hosts.
 pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     let Some(rollout) = state.rollouts.get_mut(group) else {
         return;
@@ -90,7 +90,8 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // End a halt caused by this host's first run, because the host can no longer lift it by succeeding.
+    // End the halt if the hook's first run on this host caused it. The host has left the rollout,
+    // so it can no longer end the halt with a successful retry.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -177,8 +178,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Record which confirmation request (`probe`) the hook has answered. Ignore an answer that is
-    // newer than the latest request, because its request was lost in a restore from backup.
+    // Record which request to reread its file and keys (`probe`) the hook has confirmed. Ignore a
+    // number above the latest request, because that request was lost in a restore from backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -189,7 +190,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
     }
 }
 
-/// Records a reported success or failure, or queues a request for a turn without granting it.
+/// Updates `state` for a hook's rollout message. A success or failure is recorded. A request for a
+/// turn is queued, but not yet granted.
 fn record(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, facts: &HookFacts) {
     let &Step { group, host, .. } = step;
     match &step.request.step {
@@ -263,7 +265,8 @@ fn enqueue(
     }
     participant.request = Some(request);
 
-    // Drop the priority of a host returning from a drain if it cannot catch up now, so that other hosts do not wait for it.
+    // A host that returns from a drain normally goes first. Drop that priority if the host cannot
+    // apply the current keys now, so that other hosts do not wait for it.
     let is_halted = condition != Condition::Unfinished
         && rollout
             .find_prohibition(step.host, &participant, availability)
@@ -336,8 +339,10 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns the availability of the host's services before its turn. A host that announces no
-/// services counts as up, unless it is still broken by a failure that was not blamed on the change.
+/// Returns the availability of the host's services before its turn.
+///
+/// A host that announces no services normally counts as up. The exception is a host that has not
+/// recovered from a failure for which the change was not to blame.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -380,14 +385,16 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // Keep the old digest if the hook file was edited during the turn, because that edit is still untried.
+        // If the hook file was edited during the turn, do not record the new file as passed,
+        // because the turn did not test the edit.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }
     } else if availability == Availability::Down
         && matches!(before.state, ParticipantState::Changing { .. })
     {
-        // Resume monitoring the failed services, because the grant stopped the monitoring and the host did not use its turn.
+        // The host did not use its turn, so resume monitoring its failed services. The monitoring
+        // was stopped when the turn was granted.
         participant.watch = Some(Watch::Returning);
     } else if let Some(Watch::Down {
         key,
@@ -396,8 +403,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && !before.has_passed_with(view)
         && had_halted_values
     {
-        // The values have changed, but they render the same files with which the service went down.
-        // Mark the service as lost again, so that the new values are halted too if it stays down.
+        // Mark the service as lost again, because the new values render the same files that took it
+        // down. If the service stays down, the rollout then halts for the new values too.
         participant.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),
@@ -409,7 +416,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     rollout.participants.insert(host.to_owned(), participant);
     rollout.reconsider_halt(host, &before, view);
 
-    // Leave the canary stage only if all of this host's services are up, because only that shows that the change works.
+    // Open the rollout to further hosts only if all of this host's services are up. Until then, the
+    // change has not been shown to work.
     if has_changed && availability == Availability::Up {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {

@@ -18,34 +18,38 @@ pub(super) enum Timer {
     Stopped(String, String),
     /// An instance is announced at the same time as another instance of its service.
     Overlapping(String, String),
-    /// A host announces both a single-host role (first key) and another service (second key).
+    /// A host announces a role that only one host can hold, such as database primary, together with
+    /// another service. The fields are the host, the role's key and the other service's key.
     Companion(String, String, String),
-    /// An updated host has lost a service, possibly because it is being promoted to a vacant role such as primary.
+    /// A service stopped after its host applied a change. The cause may be a promotion of the host,
+    /// such as from replica to primary.
     Promotion(Group, String),
-    /// A service is announced again after a promotion had stopped it, as when a primary becomes a
-    /// replica again.
+    /// A host again announces a service that it gave up when it was promoted, as when a database
+    /// primary becomes a replica again.
     Regained(String, String),
-    /// An updated host has lost a service, or its service has not returned.
+    /// A service went down after its host applied a change, or has not been announced again since
+    /// the change.
     Lost(Group, String),
-    /// The service that an updated host had lost is healthy again.
+    /// A service that went down after its host applied the change is healthy again.
     Recovered(Group, String),
     /// An updated host has taken over a service from another host, and still runs all its previous services.
     NewRole(Group, String),
-    /// The health of an updated host is not known.
+    /// The health of a host that has applied the change is unknown.
     Uncertain(Group, String),
     /// The rollout has continued without a failed host, whose services are still down.
     SetAside(Group, String),
-    /// No host of a rollout is changing or waiting.
+    /// No host in this rollout is applying a change or waiting for a turn.
     Quiet(Group),
-    /// The drain of a host has ended, and its services are not back.
+    /// A host's drain has ended, but its services have not been announced again.
     Returning(String),
-    /// No hook is pending for the change with this ID.
+    /// The key change with this ID is no longer waiting for any hook to apply it.
     Finished(u64),
     /// All hooks that are still pending for the change with this ID have stalled.
     Stalled(u64),
 }
 
-/// The running timers. A timer starts when it is first read, and stops after a decision that does not read it.
+/// The coordinator's running timers. A timer starts when it is first read. It stops as soon as the
+/// coordinator completes a decision without reading it.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     now: Duration,
@@ -65,13 +69,14 @@ impl Timers {
         self.now = now;
     }
 
-    /// Returns how long a condition has held.
+    /// Returns how long the condition `timer` has held. Starts the timer if it is not running.
     pub(super) fn elapsed(&mut self, timer: Timer) -> Duration {
         let now = self.now;
         now.saturating_sub(self.read(timer).started)
     }
 
-    /// Returns whether a key was renewed while `timer` was running, by comparing `deadline` with the first deadline seen.
+    /// Returns whether a key's TTL was renewed while `timer` was running. `deadline` is the key's
+    /// current expiry, which is compared with the first expiry passed for this timer.
     pub(super) fn was_renewed(&mut self, timer: Timer, deadline: u64) -> bool {
         *self.read(timer).deadline.get_or_insert(deadline) != deadline
     }
@@ -80,7 +85,8 @@ impl Timers {
         self.running.remove(timer);
     }
 
-    /// Stops the timers that the current decision has not read, because their conditions no longer hold.
+    /// Stops the timers that were not read since the last call. The coordinator reads a timer only
+    /// while its condition holds, so an unread timer is obsolete.
     pub(super) fn stop_unused(&mut self) {
         self.running
             .retain(|_, timer| std::mem::take(&mut timer.was_read));

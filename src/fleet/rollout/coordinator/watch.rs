@@ -16,14 +16,15 @@ use crate::fleet::rollout::{Cause, Group};
 /// A recovered service must stay healthy for the same time, so that a crash loop also halts the rollout.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long `LOSS_LIMIT` may be suspended for a host that may be in the middle of a promotion, such
-/// as from replica to primary.
+/// The maximum time for which the `LOSS_LIMIT` timeout is suspended while a host seems to be
+/// switching roles, such as from replica to primary.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 
-/// The maximum time that a rollout waits for an updated host whose health is unknown.
+/// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The retry interval for a host that is down after a failure that was not blamed on the change.
+/// The interval at which a host may retry a change if its services are down, but the failure was
+/// not blamed on the change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The context for monitoring one host's services in one rollout.
@@ -33,12 +34,13 @@ struct Watched<'a> {
     host: &'a str,
     participant: &'a Participant,
     report: Option<&'a ObservedHost>,
-    /// The key of a service that the host gave up in a promotion (replica to primary), if this decision detected one.
+    /// The key of a service that the host stopped because it was promoted, as from replica to
+    /// primary. Set only if the coordinator has just detected the promotion.
     former_role: Option<String>,
 }
 
-/// Updates the monitoring state of every host that has applied a change. Also lets the failed hosts
-/// that a rollout has skipped try again, once their retry is due.
+/// Updates the observed service health of every host that has applied a change. If a rollout has
+/// skipped a failed host, also lets that host try again once its retry is due.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -99,7 +101,8 @@ pub(super) fn find_doubt<'a>(
     }
 }
 
-/// Returns whether a drain, a reboot or the command of another hook explains that an instance is missing.
+/// Returns whether the instance `key` is expected to be missing because of a drain, a reboot or
+/// another hook's command.
 fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
     let Some(instance) = state.instance(host, key) else {
         return false;
@@ -155,8 +158,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // Start monitoring a role that the host has taken over (such as primary) after one health check period.
-        // By then, any service that the promotion stopped would have failed its check.
+        // If the host has taken over a single-host service, such as a database's primary, wait one
+        // health check period before monitoring it. By then, any service that the promotion stopped
+        // has failed its check.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -196,7 +200,8 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // Stop the timer explicitly, so that it restarts from zero if the next decision finds another lost service.
+                // Stop the timer explicitly, so that it restarts from zero if the coordinator's
+                // next check finds that another service has failed.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }
@@ -214,9 +219,11 @@ impl Watched<'_> {
         })
     }
 
-    /// Checks whether the instance `lost` stopped because its host was promoted, as from replica to
-    /// primary. If so, returns the key of the new role. Resets the loss timer while a promotion is
-    /// still possible.
+    /// Returns the key of the host's new service if a promotion, such as from replica to primary,
+    /// explains why the instance `lost` stopped.
+    ///
+    /// Resets `Timer::Lost` while a promotion is still possible, so that the stop does not count as
+    /// a failure yet.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -228,7 +235,8 @@ impl Watched<'_> {
             return None;
         }
 
-        // Rule out a promotion if the role became available only long after the service was lost.
+        // Rule out a promotion if the service had long been down when the new role, such as
+        // primary, became available.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -265,7 +273,8 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // Do not restart a working host again and again with values that fail on it.
+            // Retry at once, unless the values work on other hosts and failed only here. Retrying
+            // those would restart this host's working service again and again.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()
@@ -289,12 +298,14 @@ impl Watched<'_> {
         keys
     }
 
-    /// Returns whether the host could be promoted to a vacant role, which would explain why instance `lost` stopped.
+    /// Returns whether the instance `lost` may have stopped because its host is being promoted, for
+    /// example from database replica to a vacant primary role.
     fn has_vacant_role(&self, observed: &[String], lost: &str) -> bool {
         let announcers = self.report.into_iter().flat_map(|report| &report.services);
         announcers
             .filter(|announcer| !observed.contains(&announcer.key))
-            // Skip the host's own known instances, because a host cannot take over from itself.
+            // Skip the roles that this host is already recorded as holding, because it cannot be
+            // promoted to them.
             .filter(|announcer| {
                 !self
                     .health(&announcer.key)

@@ -15,7 +15,8 @@ pub(crate) struct ChangeRecord {
     /// Whether the change is an ordinary write, as opposed to an apply or an undo.
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
-    /// Whether the cluster was restored from a backup during the change, so that a failure may be due to lost writes.
+    /// Whether the cluster was restored from a backup during the change. If so, a hook's failure
+    /// may be due to writes that the restore lost.
     pub(crate) was_restored: bool,
     /// The ID of the earlier change that this change undoes.
     pub(crate) undoes: Option<u64>,
@@ -51,11 +52,12 @@ pub(crate) enum Trial {
     Abandoned,
 }
 
-/// A later change that overwrote a value of a change that was still in progress.
+/// A record that a change's value was overwritten by a later change before its rollout had
+/// finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) id: u64,
-    /// The last index at which the keys had all values of the replaced change.
+    /// The last index at which the keys still held every value that the earlier change had written.
     pub(crate) since: u64,
     /// Whether the later change restored a key to the value that it had before the replaced change.
     pub(crate) is_reversal: bool,
@@ -66,7 +68,8 @@ impl ChangeRecord {
         self.outcome == ChangeOutcome::InProgress
     }
 
-    /// Returns whether the keys at `index` include this change, with none of its values overwritten yet.
+    /// Returns whether the store at `index` includes this change, and no later change has
+    /// overwritten any of its values by then.
     pub(crate) fn has_values_at(&self, index: u64) -> bool {
         index > self.since && self.replacement.is_none_or(|later| index <= later.since)
     }

@@ -5,11 +5,12 @@ use serde::{Deserialize, Serialize};
 use super::participant::HookSettings;
 use crate::fleet::rollout::View;
 
-/// A failure that keeps hosts from applying a version of the keys.
+/// The record of a failure that has halted a rollout. It keeps hosts from applying the version of
+/// the keys that failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Halt {
-    /// The fleet revision at which the halt began.
+    /// The revision of the rollout and drain records at which the halt began.
     pub(crate) revision: u64,
     pub(crate) cause: HaltKind,
     pub(crate) host: String,
@@ -20,14 +21,15 @@ pub(crate) struct Halt {
     pub(crate) reason: String,
     /// The time of the failure, in seconds since 1970.
     pub(crate) time: u64,
-    /// The step of the turn that failed, such as `verify`.
+    /// The name of the failed step, such as `verify`.
     pub(crate) step: String,
     /// The failed command's output, stored only by cluster version 5. Newer halts omit it, because it may contain secrets.
     pub(crate) output: String,
     /// The lowest store index after the failure at which a host saw different values. Those values
     /// are presumed to be the fix.
     pub(crate) fixed_at: Option<u64>,
-    /// The digests of other hosts' untried hook files, which may have the same mistake as the failed one.
+    /// The digests of hook files that other hosts have not applied yet. Those files may contain the
+    /// same mistake as the hook file that failed.
     pub(crate) suspect_files: Vec<String>,
     /// Whether the hook file is to blame rather than the values, which have succeeded with a different file.
     /// Such a halt blocks only hosts whose hook file is the failed file or is in `suspect_files`.
@@ -45,7 +47,8 @@ pub(crate) enum HaltKind {
     Rejection,
     /// A service went down on a host after the host had successfully applied the change.
     LostService,
-    /// Two hosts failed to return to known-good values. Hosts whose services are down may still apply those values.
+    /// Two hosts failed while applying values that had worked before. Despite this halt, hosts
+    /// whose services are down may still apply those values.
     FailedRecovery,
 }
 
@@ -62,8 +65,8 @@ impl Halt {
     }
 
     /// Returns whether `host` may retry the failed values despite this halt. Only the host that
-    /// caused the halt may retry. Either its failed attempt must have replaced no file, or the
-    /// values must now render different files.
+    /// caused the halt may retry, and only in two cases: its failed attempt replaced no file, or
+    /// the same values now render different files.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;
@@ -79,7 +82,8 @@ impl Halt {
         self.hook.file == hook.file || is_suspect
     }
 
-    /// Updates `fixed_at` if `view` is newer than the failed version and has different values.
+    /// Records `view` as a presumed fix if it is newer than the failed version of the keys and has
+    /// different values. `fixed_at` keeps the index of the earliest fix.
     pub(crate) fn note_version(&mut self, view: &View) {
         if view.index > self.view.index && !view.has_values_of(&self.view) {
             self.fixed_at = Some(self.fixed_at.map_or(view.index, |fix| fix.min(view.index)));

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::fleet::rollout::Cause;
 
-/// The replicated state of a host that is independent of any rollout.
+/// A host's replicated state outside of rollouts, such as its drains and its queued reboot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HostRecord {
-    /// The reason for each drain.
+    /// The host's active drains: the reason text for each cause, such as an operator or a reboot.
     pub(crate) drains: BTreeMap<Cause, String>,
     pub(crate) absence: Option<Absence>,
     pub(crate) reboot: Option<QueuedReboot>,
@@ -37,13 +37,13 @@ pub(crate) struct Absence {
 /// A position in the shared queue of rollout turns and reboots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ticket {
-    /// The fleet revision at which the host joined the queue. Lower numbers go first.
+    /// The revision of the rollout and drain records when the host joined the queue. Lower numbers
+    /// go first.
     pub(crate) number: u64,
     /// The number of later requests that were granted first.
     pub(crate) overtaken: u8,
 }
 
-/// A reboot that waits in the queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct QueuedReboot {
     pub(crate) ticket: Ticket,
@@ -61,12 +61,12 @@ pub(crate) struct ServiceInstance {
     /// The Unix time, in seconds, at which the instance's current failure was first observed.
     pub(crate) failing_since: Option<u64>,
     pub(crate) redundancy: Redundancy,
-    /// Whether another host also announced the service when a turn, drain or reboot last took this instance down.
-    /// If so, that host's announcement is not evidence of a failover.
+    /// Whether a second host was already announcing the service when a turn, drain or reboot last
+    /// took this instance down. If so, the second host's announcement does not indicate a failover.
     pub(crate) had_peer: bool,
     /// The keys of the host's other services that stayed healthy while this instance held a
-    /// single-host role, such as database primary. If such a service stops when a host is promoted
-    /// to the role, that counts as a failure.
+    /// single-host role, such as database primary. These services can evidently run alongside the
+    /// role. If one stops when a host is promoted to the role, that therefore counts as a failure.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
@@ -78,7 +78,8 @@ pub(crate) struct ServiceInstance {
     pub(crate) is_ephemeral: bool,
     /// Whether the instance's announcer appears in the host's reports. If not, health is inferred from the key alone.
     pub(crate) is_reported: bool,
-    /// Whether the instance is known only from an unauthenticated source. If so, it affects only its host's own rollouts.
+    /// Whether the instance is known only from an unauthenticated source. If so, the instance
+    /// affects only the rollouts that its host takes part in.
     pub(crate) is_unproven: bool,
 }
 
@@ -98,7 +99,8 @@ pub(crate) enum Health {
     Healthy,
     /// The instance is announced, but consumers such as load balancers may not have picked it up yet.
     Settling,
-    /// The instance's key exists, but its last health check failed or its announcer does not claim the key.
+    /// The instance's key exists, but its last health check failed or its announcer does not report
+    /// it as announced.
     Suspect,
     /// The instance's key is missing because its announcer cannot reach the cluster.
     Disconnected,

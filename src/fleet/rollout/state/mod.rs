@@ -1,7 +1,8 @@
-//! The replicated records of cluster version 6, and their transitions. The coordinator decides when each one happens.
+//! The replicated rollout and drain records of cluster version 6, and their state transitions. The
+//! coordinator on the leader decides when each transition happens.
 //!
-//! The records are stored as JSON (see `table`). A new field needs a default. A new enum variant needs a new cluster
-//! version, because members of an earlier release could not read it.
+//! The records are stored as JSON (see `table`). A new field needs a default. A new enum variant
+//! needs a new cluster version, because members of an earlier release could not read it.
 
 mod change;
 mod halt;
@@ -27,14 +28,15 @@ pub(crate) use self::table::{RecordName, RecordTable, RecordUpdate};
 use super::{Cause, Group};
 use crate::api::Api;
 
-/// All rollouts, drains, reboots and remembered instances of a cluster.
+/// The replicated records of a cluster's rollouts, drains, reboots and known service instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FleetState {
     /// The revision shared by all fleet records. It starts at 1 and increases with each update.
     #[serde(skip)]
     pub(crate) revision: u64,
-    /// The revision at which a host last left a rollout. Older requests from unregistered hosts are rejected as outdated.
+    /// The revision at which a host last left a rollout. A request from an unregistered host is
+    /// rejected as outdated, unless the host has seen this revision.
     pub(crate) removed: u64,
     /// The revision at which a drain last changed.
     pub(crate) drained: u64,
@@ -67,7 +69,6 @@ impl Default for FleetState {
 }
 
 impl FleetState {
-    /// Returns the revision that the next update gets.
     pub(crate) fn next_revision(&self) -> u64 {
         self.revision.saturating_add(1)
     }
@@ -151,7 +152,7 @@ impl FleetState {
         }
     }
 
-    /// Returns the instances of a host, by key.
+    /// Returns the service instances of `host`, each with its announced key.
     pub(crate) fn instances_of<'a>(
         &'a self,
         host: &str,
@@ -166,7 +167,9 @@ impl FleetState {
         self.hosts.get(host)?.instances.get(key)
     }
 
-    /// Returns the host's service instances that the hook's command may disrupt, except released or taken-over instances.
+    /// Returns the host's service instances that the hook's command may disrupt. Skips an instance
+    /// if it has failed over to another host, or if an operator has told the fleet to continue
+    /// without it.
     pub(crate) fn affected_instances<'a>(
         &'a self,
         host: &str,

@@ -28,8 +28,8 @@ const RETRIES_MAX: u8 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Participant {
-    /// The fleet revision of the last host request or operator command that changed this record.
-    /// Requests based on an earlier revision are rejected as outdated.
+    /// The revision of the fleet's records when a host request or an operator command last changed
+    /// this record. Requests based on an earlier revision are rejected as outdated.
     pub(crate) revision: u64,
     pub(crate) hook: HookSettings,
     pub(crate) state: ParticipantState,
@@ -48,14 +48,16 @@ pub(crate) struct Participant {
     pub(crate) applied_index: Option<u64>,
     /// The Unix time, in seconds, at which the host began its latest change.
     pub(crate) began_at: u64,
-    /// The index of the keys that the host began to apply in its latest change.
+    /// The store index of the keys that the host most recently started to apply.
     pub(crate) began_index: u64,
     /// The value of `began_at` for the host's previous successful change.
     pub(crate) earlier_began_at: u64,
-    /// Whether a failed change overwrote the files rendered from `passed`. A rollback may have restored even older files.
+    /// Whether a failed change has overwritten the files that were rendered from the keys in
+    /// `passed`. Stays set after a rollback, because the rollback may have restored even older
+    /// files.
     pub(crate) has_lost_passed_files: bool,
-    /// The index of the oldest version of the keys that a rollback of the host's latest change may
-    /// restore.
+    /// The index of the oldest key version to which the host may return if it rolls back its latest
+    /// change.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
@@ -64,9 +66,11 @@ pub(crate) struct Participant {
     /// The keys of the service instances that went down during the unfinished change, probably restarted by the
     /// hook's command.
     pub(crate) disrupted: BTreeSet<String>,
-    /// The keys of the services that the host gave up in a promotion (replica to primary) since its last successful turn.
+    /// The keys of the services that the host has stopped announcing because it was promoted, for
+    /// example from replica to primary. Covers the time since the host's last successful turn.
     pub(crate) former_roles: BTreeSet<String>,
-    /// The revision of the last confirmation request ([`super::Rollout::probe`]) that the hook has answered.
+    /// The revision of the last request to reread the hook file and keys
+    /// ([`super::Rollout::probe`]) that the hook has answered.
     pub(crate) confirmed: u64,
     /// The version of the keys that root has allowed this host to apply even if that causes an outage.
     pub(crate) overridden: Option<View>,
@@ -81,7 +85,7 @@ pub(crate) struct HookSettings {
     pub(crate) at_once: u32,
     pub(crate) recursive: bool,
     pub(crate) trust: StepTrust,
-    /// The digest of the hook file, or `None` if the agent is release 0.2.0.
+    /// The digest of the hook file, or `None` if the host runs release 0.2.0.
     pub(crate) file: Option<String>,
     /// The hook's watched keys, except for its first key, which identifies the rollout.
     pub(crate) keys: Vec<String>,
@@ -93,15 +97,17 @@ pub(crate) struct HookSettings {
     pub(crate) is_new: bool,
 }
 
-/// The state of a host in a rollout. A `turn` field is `None` if the host needed no turn because it
-/// had no live service, or if its turn was revoked, for example by a drain.
+/// The state of a host in a rollout.
+///
+/// A variant's `turn` is `None` in two cases: the host had no running service and needed no turn,
+/// or its turn was revoked, for example by a drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum ParticipantState {
     Applied,
     #[default]
     Waiting,
-    /// The host cannot begin, for example because its disk is full.
+    /// The host cannot start applying the change, for example because its disk is full.
     Unable {
         reason: String,
     },
@@ -124,7 +130,8 @@ pub(crate) enum ParticipantState {
     Rejected {
         failure: Failure,
     },
-    /// The cluster was restored. The host holds a turn until it reports, because it may have begun a change since the backup.
+    /// The cluster was restored from a backup, and the host has not reported since. The host is
+    /// assumed to hold a turn, because it may have begun a change after the backup.
     Unconfirmed {
         turn: Turn,
         in_backup: Box<ParticipantState>,
@@ -139,9 +146,10 @@ pub(crate) struct Turn {
     pub(crate) revision: u64,
     /// The ID of the daemon process that holds the turn, if known.
     pub(crate) holder: Option<u64>,
-    /// The availability of the host before the turn.
+    /// The combined health of the host's affected service instances before the turn.
     pub(crate) availability: Availability,
-    /// The keys of the affected instances that were working before the turn.
+    /// The keys of the service instances that the hook affects and that were working before the
+    /// turn.
     pub(crate) working: Vec<String>,
     /// Whether the turn was granted for an edited hook file or template. An edit made during the turn does not count.
     pub(crate) is_edit: bool,
@@ -191,7 +199,8 @@ pub(crate) struct TurnRequest {
     /// The version of the keys that the host wants to apply. `None` while the host is unresponsive,
     /// so that the request keeps its place in the queue but delays no other host.
     pub(crate) wanted: Option<View>,
-    /// Whether the host has no live service, and so needs no turn.
+    /// Whether the host may apply the change without a turn, because it has no running service to
+    /// disrupt.
     pub(crate) is_idle: bool,
     /// Whether the host began a change that has neither succeeded nor been rolled back.
     pub(crate) is_unfinished: bool,
@@ -217,7 +226,7 @@ pub(crate) enum Priority {
     Released,
 }
 
-/// The observation of a host's services after it has applied a change.
+/// The state of monitoring a host's services for failures after the host has applied a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Watch {
@@ -261,7 +270,8 @@ impl HookSettings {
 }
 
 impl Watch {
-    /// Returns whether the instance with this key is monitored because it was working just before or after the change.
+    /// Returns whether the service instance with the key `instance` was recorded as working just
+    /// before or after the change.
     pub(crate) fn was_working(&self, instance: &str) -> bool {
         match self {
             Self::Observing { keys } | Self::Lost { keys, .. } => {
@@ -274,7 +284,8 @@ impl Watch {
 }
 
 impl Turn {
-    /// Creates a turn that was never recorded as granted, for a host that may already be applying a change.
+    /// Creates a turn for a host that may already be applying a change, although the records show
+    /// no granted turn.
     pub(crate) fn assumed(revision: u64) -> Self {
         Self {
             revision,
@@ -344,9 +355,9 @@ impl Participant {
         self.is_changing() && self.has_turn()
     }
 
-    /// Returns whether the hook is applying or rolling back a change, with or without a turn.
-    /// Returns false if the hook is requesting a turn again, because its change was then
-    /// interrupted.
+    /// Returns whether the hook is applying or rolling back a change, with or without a turn. A
+    /// hook that is requesting a new turn does not count, because the request means that its change
+    /// was interrupted.
     pub(crate) fn is_changing(&self) -> bool {
         matches!(self.state.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
     }
@@ -404,7 +415,9 @@ impl Participant {
             .is_some_and(|allowed| allowed.is_like(view))
     }
 
-    /// Ends the turn and transitions to `Waiting`, unless the host has already failed with the values in `view`.
+    /// Ends the host's turn. The host then enters `Waiting`, unless it has already failed with the
+    /// key values in `view`.
+    ///
     /// The host must have no unfinished change.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
@@ -415,7 +428,8 @@ impl Participant {
             && self.is_broken()
             && !self.hook.is_new
         {
-            // Assume a rollback whose report was lost, because the host says that it is working again.
+            // The host is recorded as broken, but reports no unfinished change. Assume that it has
+            // rolled back, and that the report of the rollback was lost.
             self.state = ParticipantState::RolledBack { failure };
         }
     }
@@ -508,7 +522,9 @@ impl Participant {
         self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
-    /// Transitions to `Unconfirmed` after a restore, unless the host has a turn already or was released.
+    /// Gives the host a turn until it reports again after a restore, because it may have begun a
+    /// change since the backup. A host that already has a turn keeps that turn. No turn is given to
+    /// a host that an operator has released from the rollout.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.request = None;
         self.watch = None;
@@ -523,7 +539,10 @@ impl Participant {
         }
     }
 
-    /// Revokes the host's turn. An `Unconfirmed` host returns to its state from the backup.
+    /// Revokes the host's turn.
+    ///
+    /// If the host has not reported since the cluster was restored (`Unconfirmed`), it returns to
+    /// the state recorded in the backup, except that `Applied` becomes `Waiting`.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }
@@ -547,7 +566,8 @@ impl Participant {
         self.priority = Priority::Released;
     }
 
-    /// Lets the host retry its failed change, provided that the failure was not blamed on the change.
+    /// Lets the host try again after a failure, unless the change itself was blamed for that
+    /// failure.
     pub(crate) fn allow_retry(&mut self) {
         if let ParticipantState::Broken { failure, .. } | ParticipantState::RolledBack { failure } =
             &mut self.state

@@ -24,7 +24,8 @@ const REMEMBERED_MAX: usize = 16;
 #[serde(default)]
 pub(crate) struct Rollout {
     pub(crate) state: RolloutState,
-    /// The last halt that was ended by a change of values. It still blocks lagging hosts that see the bad values.
+    /// The last halt that ended because the keys were changed. It still blocks lagging hosts that
+    /// have not seen the new values.
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
@@ -34,18 +35,17 @@ pub(crate) struct Rollout {
     pub(crate) proven_files: Vec<String>,
     /// The revision at which hosts were last asked to reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: u64,
-    /// The last version of the keys that has succeeded on the whole rollout.
+    /// The last version of the keys that succeeded on all hosts of the rollout.
     pub(crate) succeeded: Option<View>,
     pub(crate) pause: Option<Pause>,
     #[serde(skip)]
     pub(crate) participants: OrdMap<String, Participant>,
 }
 
-/// The state of a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum RolloutState {
-    /// No change is in progress, and no host is under observation.
+    /// No change is in progress, and no updated host's services are still being monitored.
     #[default]
     Idle,
     /// No host has applied the change successfully yet, so only one healthy host at a time may try it.
@@ -67,15 +67,16 @@ pub(crate) enum RolloutState {
 pub(crate) struct Pause {
     /// The Unix time, in seconds, at which the pause began.
     pub(crate) time: u64,
-    /// The undo that hosts may apply despite the pause. Set only while it is the latest change to the rollout's keys.
+    /// The undo that hosts may apply despite the pause. Set only while that undo is the latest
+    /// change to the rollout's keys.
     pub(crate) undo: Option<PausedUndo>,
 }
 
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// A host may apply the undo only if it has already applied the keys at a higher index than
-    /// this. A host that is further behind would pick up other changes along with the undo.
+    /// The index that a host must already have passed to be allowed to apply the undo. A host at or
+    /// below this index would pick up other changes along with the undo.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -115,7 +116,7 @@ impl Rollout {
         }
     }
 
-    /// Returns the active halt, and then the last one that has ended.
+    /// Returns the active halt, if any, followed by the halt that ended most recently.
     pub(crate) fn halts(&self) -> impl Iterator<Item = &Halt> {
         self.active_halt().into_iter().chain(&self.ended_halt)
     }
@@ -139,7 +140,9 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether a canary has already succeeded with the change that `participant` would make by applying `view`.
+    /// Returns whether the rollout's first host has already succeeded with the values in `view`. If
+    /// the hook file of `participant` may have been edited, that success must have included an edit
+    /// too.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
@@ -152,7 +155,7 @@ impl Rollout {
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
-    /// Transitions from `Idle` to `Canary`, because a host begins a change.
+    /// Moves an idle rollout to `Canary`. Called when a host begins a change.
     pub(crate) fn start(&mut self) {
         if self.state == RolloutState::Idle {
             self.state = RolloutState::Canary;
@@ -176,8 +179,8 @@ impl Rollout {
         }
     }
 
-    /// Transitions to `Halted`, replacing any active halt. If newer values have already fixed `halt`, stores it as
-    /// `ended_halt` instead, and lets the rollout continue.
+    /// Halts the rollout, replacing any active halt. If newer values have already fixed the
+    /// failure, only records `halt` as `ended_halt`, and lets the rollout continue.
     pub(crate) fn halt(&mut self, halt: Halt) {
         if halt.fixed_at.is_some() {
             self.ended_halt = Some(halt);
@@ -189,14 +192,16 @@ impl Rollout {
         }
     }
 
-    /// Transitions from `Halted` to `Canary`.
+    /// Ends the halt, if there is one. Only one healthy host at a time may then try the change,
+    /// until one succeeds.
     pub(crate) fn end_halt(&mut self) {
         if self.active_halt().is_some() {
             self.state = RolloutState::Canary;
         }
     }
 
-    /// Transitions to `Idle`, which ends the observation of the updated hosts.
+    /// Marks the rollout as idle, and stops monitoring the services of the hosts that have applied
+    /// the change.
     pub(crate) fn finish(&mut self) {
         self.state = RolloutState::Idle;
         self.update_participants(|participant| {
@@ -206,9 +211,11 @@ impl Rollout {
         });
     }
 
-    /// Makes every host confirm its state after a restore from backup. `index` is where the restored keyspace resumes.
+    /// Requires every host to confirm its state after a restore from backup. `index` is the index
+    /// or revision from which the restored keyspace continues counting.
     pub(crate) fn recover(&mut self, index: u64, revision: u64) {
-        // Advance the halt's index to the restore point, so that a version lost in the restore is not mistaken for a fix.
+        // Advance the halt's index to the restore point. A host may still have a later version of
+        // the keys that the restore has erased, and that version must not be mistaken for a fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
         }

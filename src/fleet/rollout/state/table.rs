@@ -1,7 +1,8 @@
-//! Storage of the fleet records in the Raft log and in snapshots, as named JSON documents.
+//! Stores the records of rollouts and drains as named JSON documents, in the Raft log and in
+//! snapshots.
 //!
-//! Applying an update compares the revision and stores the documents byte for byte. It contains no policy, so members of
-//! different releases reach the same state, whichever rules their leader runs.
+//! To apply an update, a member only checks its revision and stores its documents byte for byte.
+//! The rollout rules run only on the leader, so members of different releases reach the same state.
 
 use imbl::{OrdMap, OrdSet};
 use serde::Serialize;
@@ -10,7 +11,8 @@ use serde_json::{Value, json};
 use super::{FleetState, Rollout};
 use crate::fleet::rollout::Group;
 
-/// The fleet records, both as stored JSON documents and as a decoded [`FleetState`].
+/// The replicated records of rollouts, hosts and key changes, both as stored JSON documents and as
+/// a decoded [`FleetState`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordTable {
     documents: OrdMap<String, String>,
@@ -19,10 +21,12 @@ pub(crate) struct RecordTable {
     unreadable: OrdSet<String>,
 }
 
-/// The document writes and removals that result from one coordinator decision.
+/// The writes and removals of rollout and drain records that one decision of the coordinator
+/// produces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordUpdate {
-    /// The fleet revision that the coordinator based its decision on. The update is discarded if the revision has changed.
+    /// The revision of the rollout and drain records when the coordinator made its decision. The
+    /// update is discarded if the records have changed since.
     pub(crate) revision: u64,
     /// Pairs of a record name and its new JSON document. `None` deletes the record.
     pub(crate) documents: Vec<(String, Option<String>)>,
@@ -233,7 +237,8 @@ impl RecordTable {
     fn decode_record(&mut self, record: RecordName, document: &str) -> serde_json::Result<()> {
         let state = &mut self.state;
 
-        // Keep the nested maps of the fleet and of a rollout, because their entries are documents of their own.
+        // When replacing the fleet's or a rollout's record, keep its nested maps, such as `hosts`.
+        // Their entries are stored as separate documents, so `document` does not contain them.
         match record {
             RecordName::Fleet => {
                 *state = FleetState {

@@ -8,8 +8,8 @@ use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::state::{FleetState, Participant, Rollout, RolloutState, Watch};
 use crate::fleet::rollout::{Group, View};
 
-/// Advances each rollout's baseline to the newest version of the keys that all its hosts have
-/// applied successfully.
+/// Records for each rollout the newest version of the keys that all its hosts have applied
+/// successfully. Only changes after this baseline can be blamed for a failure.
 pub(super) fn advance(state: &mut FleetState, reports: &HookReports) {
     let before = state.clone();
     let fleet = FleetHooks::new(&before, reports);
@@ -52,7 +52,8 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // Skip hosts with faults unrelated to the change, because they would keep the baseline from ever advancing.
+        // Skip hosts with faults unrelated to the change. If they counted, no newer version of the
+        // keys would ever succeed on all hosts.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -66,8 +67,8 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Skip a hook that cannot run, but only if no change is in progress. During a change the
-        // baseline waits for the hook, which may just be restarting.
+        // Ignore a hook that cannot run, but only if no change is in progress. During a change,
+        // wait for the hook to succeed, because it may just be restarting.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

@@ -1,6 +1,7 @@
 //! The state hooks of the fleet, and how far each has got in applying a change.
 //!
-//! The progress of a hook in a rollout comes from its participant record. For other hooks, it comes from the host's report.
+//! For a hook in a rollout, the progress comes from the rollout's replicated `Participant` record.
+//! For other hooks, it comes from the host's report.
 
 use std::collections::BTreeSet;
 
@@ -122,8 +123,8 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns why the host refused to load the hook definition in `group.key`. Applies only to a
-    /// `hooks-from` entry, which tracks the loading of one definition.
+    /// Returns why the host refused to load the hook definition in `group.key`. Returns `None`
+    /// unless `self` stands for the loading of a definition through `hooks-from`.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -181,10 +182,11 @@ impl<'a> KnownHook<'a> {
         result
     }
 
-    /// Returns the hook's progress in applying the current keys, whose last recorded change was made just after index
-    /// `since`.
+    /// Returns the hook's progress in applying the current keys. `since` is the store index just
+    /// before the last recorded change of those keys.
     pub(crate) fn rate_present(&self, since: u64) -> HookResult {
-        // Report a failure even if the last change was applied, because an untracked key or the hook file may have caused it.
+        // Report a failure even if the hook has applied the last recorded change. The cause may be
+        // the hook file, or a key whose changes the history does not record.
         let is_faulty = self
             .progress()
             .is_some_and(|progress| progress.failure.is_some() || progress.inability.is_some());
@@ -209,9 +211,9 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Removed);
         };
 
-        // Do not count the change as applied if the hook has been failing since before it.
-        // `applied` alone is not enough, because an edited `verify` command can fail on keys that
-        // were already applied.
+        // Do not count the change as applied if the hook's current failure predates the change.
+        // Checking `applied` is not enough, because an edited `verify` can fail on keys that were
+        // already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -231,7 +233,8 @@ impl<'a> KnownHook<'a> {
     }
 
     fn rate_load(&self, source: &HookSource, since: u64) -> HookResult {
-        // Report a silent host as such even if it loaded the definition, because the hook may never have run.
+        // Check first whether the host has stopped reporting. Even if it has loaded the hook's
+        // definition, it may never have run the hook.
         if self.is_silent() {
             return self.at(HookStage::Silent);
         }
@@ -251,7 +254,8 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Derives a hook's progress from the attempts in its host's report, for the change made just after index `since`.
+    /// Returns how far a hook has got with the change made just after index `since`, judging by the
+    /// attempts that its host reported.
     fn rate_attempts(&self, progress: &HookProgress, since: u64) -> HookResult {
         if let Some(reason) = &progress.inability {
             return self.because(HookStage::Unable, reason);
@@ -274,7 +278,8 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Treat the change as applied once it has succeeded on all hosts, because any later failure belongs to a
+        // Determine whether the change has already succeeded on all hosts (`is_proven`). If so, it
+        // counts as applied even if this hook is failing now, because that failure belongs to a
         // later change.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
@@ -388,8 +393,9 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // Report `Halted` for a new host that is using the last good values in place of the halted
-        // change. The host may retry those values forever, which would leave the change pending.
+        // Report `Halted` for a new host that has fallen back to the last good values because the
+        // change is halted. Reporting its actual phase could leave the change pending forever,
+        // because the host may keep retrying those values.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -465,8 +471,8 @@ impl<'a> KnownHook<'a> {
     }
 }
 
-/// Returns whether the host's last applied files are presumed to work. They are not after a failed
-/// change, after a cluster restore, or during a turn that began with a service down.
+/// Returns whether the host's last applied files are presumed to work. Returns false after a failed
+/// change, after a cluster restore, and during a turn that began with a service down.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
     let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
 

@@ -12,10 +12,12 @@ use crate::fleet::rollout::state::{ChangeRecord, FleetState, Replacement};
 /// The maximum number of change records kept for `apply` and `undo` operations.
 const APPLIES_MAX: usize = 256;
 
-/// The maximum number of change records kept for ordinary writes. A separate limit keeps write bursts from evicting applies.
+/// The maximum number of change records kept for ordinary writes. They have their own limit, so
+/// that a burst of writes cannot evict the records of `apply` and `undo`.
 const WRITES_MAX: usize = 64;
 
-/// The maximum age, in seconds, of the changes that get a record when the coordinator first reads the history.
+/// The maximum age of a key change, in seconds, when the coordinator first reads the history. It
+/// does not track the outcome of older changes.
 const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
 
 /// Creates a record for each new key change that a hook watches. If a new change overwrites a
@@ -95,7 +97,8 @@ fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &O
     }
 }
 
-/// Adds to `record` every hook that watches a key in `change`. Returns `None` if there is certainly no such hook.
+/// Adds to `record` every hook that watches a key in `change`. Returns `None` if it is certain that
+/// no hook watches those keys.
 fn cover_hooks(
     mut record: ChangeRecord,
     change: &KeyChange,
@@ -133,8 +136,8 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
         return;
     }
 
-    // Store the ID of the latest replacement, because a client that waits for `earlier` goes on to
-    // wait for the change that wrote the current values.
+    // Store the ID of `later` even if another change has already replaced `earlier`. A client that
+    // waits for `earlier` follows this ID, and must reach the change that wrote the current values.
     record.replacement = Some(Replacement {
         id: later.id,
         since: record.replacement.map_or(later.since, |first| first.since),

@@ -24,7 +24,9 @@ use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, Phase};
 
 /// Records the outcome of each change that has finished.
-/// Returns the ID of a failed change that must be undone in the log entry that commits `state`.
+///
+/// Returns the ID of a failed change to undo, if any. The caller must commit the undo and `state`
+/// in the same log entry.
 pub(super) fn observe(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -73,8 +75,9 @@ pub(super) fn observe(
         }
     }
 
-    // Advance the baselines again, in case a change has just finished. A hook that cannot run holds
-    // its baseline back during any change, and the next change may arrive before the next decision.
+    // A change may have just finished, so update each rollout's baseline (the keys that last
+    // succeeded on all hosts) again. Do so now, because another change may start before the next
+    // decision. While a change is in progress, a hook that cannot run blocks the update.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }
@@ -83,7 +86,8 @@ pub(super) fn observe(
     undo
 }
 
-/// Updates the stored results of finished changes for hosts that were still rolling back, once their rollback has ended.
+/// Records how each host's rollback has ended, in the results of changes that finished while that
+/// rollback was still running.
 fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
     for (id, change) in &before.changes {
         for (position, result) in change.exceptions.iter().enumerate() {

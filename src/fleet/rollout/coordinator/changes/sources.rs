@@ -1,8 +1,8 @@
-//! Tracking of changes to keys that store hook definitions.
+//! Tracks changes to the keys that store hook definitions.
 //!
-//! A host must load a definition before the hook can run. The change's record tracks that *load* as a pseudo-hook
-//! named [`SOURCE_NAME`]. The report that confirms the load also lists the loaded hook, which is tracked from then
-//! on.
+//! A host must load a definition before the hook can run. The change's record tracks this loading
+//! step as a pseudo-hook named [`SOURCE_NAME`]. Once the host reports that it has loaded the
+//! definition, the record tracks the real hook, which the same report lists.
 
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
@@ -10,7 +10,8 @@ use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::state::ChangeRecord;
 use crate::fleet::rollout::{Group, HookResult, KeyScope};
 
-/// The maximum number of hook definitions tracked per change and host. It bounds the record if a prefix holds unrelated keys.
+/// The maximum number of hook definitions tracked per change and host. It keeps a change's record
+/// small even if a `hooks-from` prefix holds many keys that are not hooks.
 const LOADS_MAX: usize = 256;
 
 impl<'a> FleetHooks<'a> {
@@ -20,8 +21,9 @@ impl<'a> FleetHooks<'a> {
             .map(|(_, source)| to_scope(source, &source.prefixes))
     }
 
-    /// Returns each host's progress in loading the current hook definitions: one result per selected `hooks-from`
-    /// prefix, and one per selected definition that the host rejected.
+    /// Returns each host's progress in loading the current hook definitions. A host has one result
+    /// for each of its `hooks-from` prefixes, and one for each definition that it rejected.
+    /// `is_selected` filters both kinds.
     ///
     /// `find_since` returns the index just before the last change to the given keys.
     pub(crate) fn rate_sources(
@@ -44,7 +46,8 @@ impl<'a> FleetHooks<'a> {
         results
     }
 
-    /// Makes `record` wait for each host to load the hook definitions that `change` modifies.
+    /// Adds a condition for success to `record`: each host must load the hook definitions that
+    /// `change` modifies.
     pub(super) fn cover_loads(self, record: &mut ChangeRecord, change: &KeyChange) {
         for (host, source) in self.list_sources() {
             let scope = to_scope(source, &source.prefixes);
@@ -62,7 +65,8 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Makes `record` also wait for the state hooks that hosts have loaded from the changed definitions.
+    /// Adds a condition for success to `record`: the state hooks that hosts have loaded from the
+    /// changed definitions must apply the change too.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

@@ -33,7 +33,8 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The index just before the hook's definition key was created, if the search reached that change.
+    /// The index just before the key that defines the hook was created. `None` if the search of the
+    /// history did not reach that change.
     added_after: Option<u64>,
 }
 
@@ -64,7 +65,9 @@ impl<'a> Incident<'a> {
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
-        // Estimate a missing baseline from the hosts' records. A rollout halted during the upgrade to version 6 has none.
+        // Find the index at which the rollout last succeeded. Estimate it from the hosts' records
+        // if it is unknown, as for a rollout that was halted during the upgrade to cluster version
+        // 6.
         let baseline = if rollout.succeeded_index() == 0 {
             let applied = rollout
                 .participants
@@ -101,7 +104,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Returns the reported failure of a hook without a rollout.
+    /// Returns the failure in the hook's report. Returns `None` if there is no failure, or if the
+    /// hook has a `rollout` setting.
     pub(super) fn of_report(hook: KnownHook<'a>) -> Option<Self> {
         let reported = hook.reported?;
         let progress = &reported.progress;
@@ -122,8 +126,9 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Returns an incident if the host has rejected a hook definition, unless a local hook merely
-    /// shadows the definition. `since` is the index just before the definition changed.
+    /// Describes the host's rejection of a hook definition as a failure to investigate. Returns
+    /// `None` if there is no rejection, or if a local hook merely overrides the definition. `since`
+    /// is the index just before the definition changed.
     pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
         let rejected = hook.find_rejection()?;
         if rejected.kind == Rejection::Shadowed {
@@ -133,7 +138,8 @@ impl<'a> Incident<'a> {
         Some(Self {
             hook,
             index: rejected.index,
-            // Blame only writes after `since`, because each write replaces the whole definition.
+            // Blame only writes after `since`. Earlier writes cannot be the cause, because each
+            // write replaces the whole hook definition.
             baseline: since,
             reason: rejected.explain(),
             is_trusted: hook.report()?.is_source_trusted,
@@ -197,7 +203,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Returns the changes to the hook's keys since its last success, newest first, and the index of that success.
+    /// Returns the changes to the hook's keys since the hook last succeeded, newest first. Also
+    /// returns the store index of that success.
     fn list_recent_changes(
         &self,
         state: &FleetState,
@@ -211,8 +218,8 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at the first successful change. It can be newer than `baseline`, which lags behind if only some hosts
-            // watch the changed keys.
+            // Stop at the newest change that succeeded. Stopping at `baseline` is not enough,
+            // because that index lags behind if only some hosts watch the changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -236,14 +243,16 @@ impl<'a> Incident<'a> {
         values.is_some_and(|values| values.before.is_none())
     }
 
-    /// Returns whether `change` introduced the hook, so that no earlier change can have caused its failure.
+    /// Returns whether `change` introduced the hook. If so, no earlier change can have caused the
+    /// hook's failure.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
         // Also treat the hook as new if it has no recorded success (`baseline` is 0). This happens
-        // when its first watched key is replaced, or when a rejected definition is fixed.
+        // when its definition changes the first key to watch, or when a rejected definition is
+        // fixed.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

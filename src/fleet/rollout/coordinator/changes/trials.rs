@@ -7,7 +7,8 @@ use super::hooks::{FleetHooks, KnownHook};
 use crate::fleet::rollout::Phase;
 use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, ParticipantState, Trial, Watch};
 
-/// Records in `change` whether its hooks have tried its values, and which hooks were already failing before it.
+/// Records in `change` whether the affected hooks have tried the new values, and which hooks were
+/// already failing before the change.
 pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     let mut all_covered = std::mem::take(&mut change.covered);
 
@@ -103,7 +104,7 @@ fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHook
     }
 }
 
-/// Returns the state of the hook's attempt to apply `change`, based on its current rollout phase.
+/// Returns how far the hook has got in applying `change`, judging by the hook's rollout phase.
 fn follow_turn(change: &ChangeRecord, hook: &KnownHook<'_>) -> Trial {
     let Some((_, participant)) = hook.registered else {
         return Trial::Untried;

@@ -1,7 +1,8 @@
-//! Decides the outcome of one change.
+//! Decides whether a key change has succeeded or failed across the fleet.
 //!
-//! A change fails immediately if it may have caused a hook's failure. After an unrelated failure, the outcome is
-//! deferred until no hook is pending, because the change must still be monitored while it reaches further hosts.
+//! If a hook fails and the change may be the cause, the change fails immediately. If the failure is
+//! unrelated, the decision waits until all hooks have finished, because the change could still
+//! break other hosts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,15 +17,15 @@ use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
-/// How long to wait for a hook to retry before finalizing a change's outcome, when the hook's
-/// failure is not blamed on that change.
+/// The delay before a change's outcome becomes final, if a hook has failed for a reason that is not
+/// blamed on the change. It gives the hook time to retry.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// The grace period before a change fails because a hook cannot run. The hook may be restarting or reconnecting.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The maximum time that a change's outcome waits for stalled hooks. It exceeds the time after which a failed service halts
-/// a rollout, so that the halt is recorded first.
+/// The maximum wait for stalled hooks before the outcome of a key change is decided. It is longer
+/// than a failed service takes to halt a rollout, so that the halt is recorded before the outcome.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// A change in progress, with the data needed to decide its outcome.
@@ -35,18 +36,19 @@ pub(super) struct Judge<'a> {
     pub(super) evidence: &'a Evidence<'a>,
 }
 
-/// The final outcome of a change, with the hooks that did not apply it.
+/// The final outcome of a change, and the hooks that have not applied the change.
 pub(super) struct Verdict {
     pub(super) outcome: ChangeOutcome,
     /// The hooks that have not applied the change.
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A hook failure on keys that include the change being judged, with the failure's possible causes.
+/// A hook failure that the change under evaluation may have caused, with all its possible causes.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
-    /// The reason why this failure cannot be held against the change, as a phrase that follows "because".
+    /// The reason why the change is not to blame for this failure, as a phrase that follows
+    /// "because".
     excuse: Option<&'static str>,
 }
 
@@ -81,8 +83,9 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Stops waiting for hooks that have been stalled for `STALL_LIMIT`. A hook whose services are still unhealthy is marked
-    /// `Failed`, and a hook whose host sends no reports is marked `Silent`.
+    /// Stops waiting once all pending hooks have been stalled for `STALL_LIMIT`. A hook whose
+    /// services are still unhealthy is marked `Failed`. A hook whose host sends no reports is
+    /// marked `Silent`.
     fn give_up_on_stalled(&self, results: &mut [HookResult], timers: &mut Timers) {
         let pending = Vec::from_iter(
             results
@@ -269,7 +272,8 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include the ended halt too. If newer values exist when a failure is reported, its halt is stored as already ended.
+        // Include a halt that has ended too. If the keys change again before a host reports its
+        // failure, the halt for that failure is stored as already ended.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout
@@ -280,8 +284,8 @@ impl<'a> Judge<'a> {
         incidents
     }
 
-    /// Determines what may have caused `incident`. Returns `None` if a suspected change was undone, because the hosts
-    /// then retry.
+    /// Determines what may have caused the hook failure `incident`. Returns `None` if a suspected
+    /// change has since been undone, because the hosts will then try again.
     fn examine(&self, covered: &CoveredHooks, incident: Incident<'a>) -> Option<Finding<'a>> {
         let inquiry = incident.inquire(self.fleet.state, self.evidence.observed.history);
         if inquiry.has_undone_change_at(incident.index) {

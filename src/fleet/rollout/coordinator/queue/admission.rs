@@ -1,4 +1,5 @@
-//! Admission of requests for a turn, a reboot or a drain, and the bookkeeping for the queued requests that a grant overtakes.
+//! Decides whether a requested turn, reboot or drain may begin. Also counts how often each queued
+//! request is overtaken by a later request.
 
 use std::collections::BTreeSet;
 
@@ -60,10 +61,11 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // The requester timed out waiting for the hosts ahead of it. Drop this earlier request,
-            // because its host was free to begin but did not.
+            // Drop an earlier request whose host was free to begin but did not. That host has made
+            // the current requester wait until its timeout.
             Some(_) if is_ready => None,
-            // Reset a blocked request's overtake count, because the host that it waits for may be dead.
+            // Keep this earlier request, which is blocked, but reset its overtake count so that
+            // later requests need not wait for it. The host that blocks it may be dead.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -84,15 +86,16 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
     }
 }
 
-/// Skips the host `absent`, which failed to take its turn in time, so that later requests need not time out on it too.
+/// Marks the host `absent` as skipped, because it has not taken its turn in time. Later requests
+/// then do not have to wait for that host again.
 fn skip_absent_host(
     state: &mut FleetState,
     queue: &Queue<'_>,
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the requests queued behind the absent host, since they may be stale too. Live hosts ask again and keep
-    // their places.
+    // Suspend the requests that are queued behind the absent host, because their hosts may be down
+    // too. A host that is running repeats its request, and keeps its place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -108,7 +111,8 @@ fn skip_absent_host(
     }
 }
 
-/// Replaces the ticket of a waiter or, if `update` returns none, removes the waiter from the queue.
+/// Applies `update` to the queue ticket of a host's waiting hook, or of its reboot if `group` is
+/// `None`. If `update` returns `None`, removes the hook or reboot from the queue.
 fn update_ticket(
     state: &mut FleetState,
     host: &str,
@@ -175,7 +179,8 @@ impl<'a> Queue<'a> {
         answer
     }
 
-    /// Returns whether a blocker makes a drain wait, instead of causing only a warning.
+    /// Returns whether a drain of `host` must wait for `blocker` to clear. If not, the drain
+    /// proceeds with a warning.
     fn delays_drain(&self, host: &str, blocker: &Blocker) -> bool {
         let Blocker::LastInstance { cause, health, .. } = blocker else {
             return true;
@@ -204,8 +209,11 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the earlier requests that granting `id` would overtake, each with whether it is ready to begin.
-    /// A blocked request is listed only if it is the first in its rollout.
+    /// Lists the earlier requests that granting `id` would overtake. Each is paired with `true` if
+    /// it is ready to begin, or `false` if it is blocked.
+    ///
+    /// A blocked request is listed only if it is the first in its rollout and is blocked only
+    /// temporarily.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

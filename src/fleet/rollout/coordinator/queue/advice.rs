@@ -1,4 +1,5 @@
-//! Explains a wait: whether it ends by itself, which command ends it otherwise, and what that command would take down.
+//! Explains why a host is waiting in the queue. If the wait will not end by itself, names the
+//! command that ends it and what that command would take down.
 
 use super::Queue;
 use super::blocker::Blocker;
@@ -16,7 +17,8 @@ impl Queue<'_> {
         Some(self.explain_blocker((host, group), blocker))
     }
 
-    /// Returns the harm that a host's waiting hooks or its reboot would do if they began now.
+    /// Describes what would break, such as a service losing its last instance, if the host's
+    /// waiting hooks or its reboot began now. `only` limits the check to one rollout.
     pub(crate) fn find_harm(&self, host: &str, only: Option<&Group>) -> Option<ListedBlocker> {
         let mut waiters = self.waiters.iter().filter(|waiter| {
             waiter.planned.host == host && (only.is_none() || waiter.planned.group() == only)
@@ -49,8 +51,8 @@ impl Queue<'_> {
         let waits_for_return =
             needs_free_turn || matches!(blocker, Blocker::Obstacle(Obstacle::Out { .. }));
 
-        // Suggest `rollout release` only if the blocking host is silent. If it is still working, releasing it would leave
-        // two hosts out of service at once.
+        // Suggest `rollout release` only if the blocking host has stopped reporting. If that host
+        // is still busy with its change, releasing it would put two hosts out of service at once.
         let command = match blocker.host() {
             Some(awaited) if waits_for_return && self.state.is_silent(awaited) => {
                 Some(format_command("rollout release", &[awaited], &[]))
@@ -85,11 +87,12 @@ impl Queue<'_> {
         }
     }
 
-    /// Looks for a lasting cause behind a wait for a host that keeps failing its turns. Returns a
-    /// blocker if the request `id` would also take down the last healthy instance of a service.
+    /// Finds a second blocker for the request `id` while it is queued behind a host that keeps
+    /// failing its turns. Returns one if the request would take down the last healthy instance of a
+    /// service.
     ///
-    /// Without this, two failing hosts could alternate turns forever, and the wait would never be
-    /// reported as stuck.
+    /// Without this check, two failing hosts could alternate turns forever, and the wait would
+    /// never be reported as stuck.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -122,7 +125,8 @@ impl Queue<'_> {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
 
-            // Judge a wait for another host by whether that host is making progress.
+            // Count a wait for another host as stuck only if that host keeps failing or makes no
+            // progress.
             Blocker::LastInstance {
                 host,
                 health,
@@ -136,8 +140,9 @@ impl Queue<'_> {
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
 
-            // Count the wait as stuck only if unchanged hosts lost the service too. Otherwise a halt or a recovery
-            // soon follows.
+            // A service has failed on a host that applied the change. Count the wait as stuck only
+            // if the service also failed on hosts without the change. If it did not, the wait soon
+            // ends with a halt or with the service's recovery.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {

@@ -10,8 +10,9 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 pub(super) enum Blocker {
     /// A reason that older clients also understand, such as a halt or another host's turn.
     Obstacle(Obstacle),
-    /// The waiting host has the last healthy instance of `service`. `host` has another instance, which is unavailable.
-    /// `cause` is set if a turn, drain or reboot took that instance down.
+    /// The waiting host has the last healthy instance of `service`. The field `host` names another
+    /// host, whose instance is unavailable. `cause` is set if a turn, drain or reboot took the
+    /// unavailable instance down.
     LastInstance {
         service: String,
         host: String,
@@ -22,7 +23,7 @@ pub(super) enum Blocker {
     UnknownRedundancy {
         service: String,
     },
-    /// No host has applied the change successfully yet, and `host` is the current canary.
+    /// The change has not yet succeeded on any host, and `host` is trying it first.
     Canary {
         host: String,
     },
@@ -36,9 +37,10 @@ pub(super) enum Blocker {
         follower: FollowerName,
         key: String,
     },
-    /// The waiter has failed with this change, and the rollout continues without it.
+    /// The waiting host has already failed to apply this change, and the rollout continues without
+    /// that host.
     SetAside(SetAside),
-    /// The leader is new, and waits for the reports of the hosts.
+    /// The leader was just elected, and is still waiting for the hosts' status reports.
     NewLeader,
     Paused,
 }

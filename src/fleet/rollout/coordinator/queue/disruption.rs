@@ -7,7 +7,8 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, OutCause, Phase};
 
-/// The identity of a queued request: a host name and a rollout, or `None` for a reboot.
+/// The identity of a queued request: the host's name, and the rollout in which it wants a turn. The
+/// rollout is `None` for a reboot.
 pub(crate) type WaiterId<'a> = (&'a str, Option<&'a Group>);
 
 /// One host's hook in a rollout.
@@ -27,7 +28,8 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether the requester is trusted, so that the disruption also delays hosts outside its own rollout.
+    /// Whether this turn, drain or reboot may delay hosts outside its own rollout. False, for
+    /// example, if the requester merely has read access to the keys.
     pub(super) is_trusted: bool,
 }
 
@@ -145,7 +147,8 @@ impl<'a> Waiter<'a> {
         (self.planned.host, self.planned.group())
     }
 
-    /// Returns whether the host has no live service, so that it needs no turn.
+    /// Returns whether the host may apply the change without a turn, because it has no running
+    /// service to disrupt.
     pub(super) fn is_idle(&self) -> bool {
         let request = self
             .planned
@@ -230,7 +233,8 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     waiters
 }
 
-/// Returns whether a host is down, or has lost a service since this rollout changed it.
+/// Returns whether the services that the hook affects on `host` are down, or a service has failed
+/// since the host applied this rollout's change.
 pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let has_lost_service = matches!(
         participant.watch,

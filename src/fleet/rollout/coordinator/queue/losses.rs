@@ -8,7 +8,8 @@ use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::state::{Availability, Health};
 
 impl<'a> Safety<'a> {
-    /// Returns a blocker if a service is down on an already updated host, unless the waiter's turn may be a repair.
+    /// Blocks `waiter` if a service is down on a host that has already applied the change. Allows
+    /// turns that may repair a service, such as a return to known-good values.
     pub(super) fn check_updated_hosts(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let Hook {
             group,
@@ -39,7 +40,8 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // Allow a return to known-good values, unless they are the same values with which the service went down.
+        // Do not block a return to known-good values, unless the host that lost its service was
+        // running exactly those values.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -49,9 +51,9 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Returns a blocker if the requested change has already broken a service on another host.
-    /// Applies only if the requester's own services have recovered, since it then needs no urgent
-    /// repair.
+    /// Returns a reason to wait if the requested change has already broken a service on another
+    /// host. Returns `None` while an affected service on the requesting host is down, because that
+    /// host needs an urgent repair.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,

@@ -1,10 +1,16 @@
-//! The shared queue of rollout turns and reboots, which determines who may begin now and why the others wait.
+//! The shared queue of rollout turns and reboots, which determines who may begin now and why the
+//! others wait.
 //!
-//! `safety` decides whether a request may begin, given the ongoing `disruption`s. This file decides the order of requests.
-//! `admission` updates the queue when a request is granted, and `advice` explains each `blocker`.
+//! This file orders the requests. Of its submodules:
 //!
-//! To prevent deadlocks, a request yields to an earlier request in only two cases: the earlier request can begin now, or it
-//! is waiting for a host that will return to service without intervention.
+//! - `disruption` lists what may be keeping services down.
+//! - `safety` decides whether a request may begin despite those disruptions.
+//! - `admission` updates the queue when a request is granted.
+//! - `blocker` and `advice` explain why a request waits.
+//!
+//! To prevent deadlocks, a request yields to an earlier request in only two cases: the earlier
+//! request can begin now, or it is waiting for a host that will return to service without
+//! intervention.
 
 mod admission;
 mod advice;
@@ -29,8 +35,9 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
 };
 
-/// The number of times that a blocked request may be overtaken before later requests must wait for it.
-/// Without any overtaking, a hook that runs on every host would slow down all other rollouts.
+/// The number of times that a blocked request may be overtaken before later requests must wait for
+/// it. With a limit of 0, the queued requests of a hook that runs on every host would delay all
+/// other rollouts.
 const OVERTAKEN_MAX: u8 = 8;
 
 /// A snapshot of the queued turns and reboots, with whether each may begin or what blocks it.
@@ -42,7 +49,8 @@ pub(crate) struct Queue<'a> {
     verdicts: BTreeMap<WaiterId<'a>, Option<Blocker>>,
 }
 
-/// The scheduler's working state, which assumes that every request found ready so far has begun.
+/// The scheduler's state during one pass over the queue. It treats every request in `ready` as if
+/// the request had already been granted.
 struct Plan<'a, 'q> {
     disruptions: Vec<Disruption<'a>>,
     ready: Vec<&'q Waiter<'a>>,
@@ -150,9 +158,12 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns what blocks `waiter`, given the earlier requests in `plan`. If nothing does, reserves its capacity in `plan`.
+    /// Returns why `waiter` must wait, given the earlier requests in `plan`, or `None` if it may
+    /// begin. A request that may begin normally reserves a place in `plan`, so that later requests
+    /// count its host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // Do not reserve capacity for a reboot while another host is rebooting, because it could not get the reboot lock.
+        // A queued reboot reserves no capacity while another host is rebooting, because the queued
+        // host could not get the reboot lock anyway.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -199,7 +210,8 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns a host that must go before `waiter` even though capacity is available. `plan` must already include `waiter`.
+    /// Returns a host that must go first, even though it would be safe for `waiter` to begin now.
+    /// `plan` must already include `waiter`.
     fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
         let mut in_other_rollouts = plan
             .ready
@@ -229,7 +241,8 @@ impl<'a> Queue<'a> {
             .or_else(|| self.find_expected_host(waiter))
     }
 
-    /// Returns a host of the waiter's rollout that should go first, and has not asked for the change yet.
+    /// Returns a host in the same rollout that should apply the change before `waiter`, but has not
+    /// yet requested a turn for it.
     fn find_expected_host(&self, waiter: &Waiter<'a>) -> Option<&'a str> {
         let Hook {
             rollout,
@@ -270,7 +283,8 @@ impl<'a> Queue<'a> {
         Some(host)
     }
 
-    /// Returns whether a later waiter would take capacity that an earlier one needs.
+    /// Returns whether starting the queued turn or reboot `later` could delay `earlier`, which is
+    /// ahead of it in the queue.
     fn competes(&self, later: &Waiter<'a>, earlier: &Waiter<'a>) -> bool {
         let are_trusted = later.planned.is_trusted && earlier.planned.is_trusted;
         if !are_trusted && !later.planned.is_in_rollout_of(&earlier.planned) {
@@ -293,8 +307,8 @@ impl<'a> Queue<'a> {
             || share_service()
     }
 
-    /// Returns whether `blocker` is due to a running turn or a reboot outside the waiter's rollout, and so will clear
-    /// by itself.
+    /// Returns whether `blocker` will clear by itself, because it is caused only by a reboot or by
+    /// a running turn in another rollout.
     fn is_transient(&self, blocker: &Blocker) -> bool {
         let (Blocker::Obstacle(Obstacle::Out { host, .. })
         | Blocker::LastInstance {

@@ -20,7 +20,8 @@ pub(super) struct Safety<'a> {
     /// The results of `list_announced`, by directory.
     listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
     services: OnceCell<Services<'a>>,
-    /// A per-rollout cache of the blocker caused by a failed service on an already updated host.
+    /// A cache with one entry per rollout. The entry holds a blocker if a service has failed on a
+    /// host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
 }
 
@@ -35,7 +36,8 @@ impl<'a> Safety<'a> {
         }
     }
 
-    /// Returns why a hook may not apply its requested values regardless of service health, such as a halt or a pause.
+    /// Returns what forbids a hook to apply its requested values, such as a halt or a pause.
+    /// Service health is checked separately, by `check`.
     pub(super) fn check_permission(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let host = waiter.planned.host;
         let Hook {
@@ -61,9 +63,11 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // Keep a host that the rollout has skipped from repeating its failed change, until a retry
-        // is granted. Always allow the retry if the failure replaced no files, or if the host has
-        // nothing to roll back to.
+        // If the rollout has continued without this host after its failure, block the host from
+        // repeating the failed change until a retry is granted.
+        //
+        // Always allow the retry if the failed change replaced no files, or if the host has nothing
+        // to roll back to.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -131,7 +135,8 @@ impl<'a> Safety<'a> {
                 .filter_map(|(group, _)| self.state.participant(planned.host, group))
                 .any(|updated| matches!(updated.watch, Some(Watch::Lost { .. })));
 
-        // Count a broken host's instance as failed even while it is announced, because it cannot reliably take over traffic.
+        // If a host's change has failed and is not rolled back, count its instance as failed even
+        // while it is announced. That instance cannot reliably take over traffic.
         let is_broken = |host: &str| {
             let participant = planned
                 .group()
@@ -213,8 +218,9 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // The waiter is a reboot. Count only hooks on hosts that share a rollout with the rebooting
-        // host. Other reboots do not count, because the reboot lock already limits them.
+        // The waiting request is for a reboot. Count the disruption only if a hook causes it, and
+        // its host shares a rollout with the host to reboot. Other reboots do not count, because
+        // the reboot lock already limits them.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -228,7 +234,9 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have taken down an unannounced service that `waiter` also affects.
+    /// Returns whether the failed hook `broken` may have taken down a service that `waiter` also
+    /// affects, without the outage being visible. An outage is invisible if the service has no
+    /// announcer.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -257,7 +265,8 @@ impl<'a> Safety<'a> {
         self.list_last_instances(planned, others).next()
     }
 
-    /// Lists all services whose last healthy instance a disruption would take down.
+    /// Returns a blocker for each service that would lose its last healthy instance if `planned`
+    /// began.
     pub(super) fn list_last_instances(
         &self,
         planned: &Disruption<'a>,
@@ -273,7 +282,8 @@ impl<'a> Safety<'a> {
                     return None;
                 }
 
-                // Name the peer that is likely to be back first.
+                // Find the instance of this service that is likely to be back first, so that the
+                // blocker can name it.
                 let peers = self
                     .list_peers(planned, service)
                     .filter(|peer| peer.instance.health.is_remembered());
@@ -325,8 +335,8 @@ impl<'a> Safety<'a> {
         // Also check the instances that this turn has already withdrawn. A load balancer still
         // routes to them if it rejected an empty backend list.
         //
-        // Skip an instance that has no healthy substitute, because the load balancer then cannot
-        // recover until this turn ends.
+        // Skip a withdrawn instance if its service has no other healthy instance. Waiting would
+        // deadlock, because the backend list stays empty until this turn ends.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -370,12 +380,14 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Lists the working instances that a disruption would take down.
+    /// Lists the working service instances that the `planned` turn, drain or reboot would take
+    /// down.
     pub(super) fn list_at_risk(
         &self,
         planned: &Disruption<'a>,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> {
-        // Skip instances that the host's own turn or drain has withdrawn, because they return only once the host proceeds.
+        // Skip instances that this host's own turn or drain has already withdrawn. Blocking the
+        // host would not protect them, because they cannot come back until the host proceeds.
         let is_out = self.state.is_drained(planned.host)
             || planned
                 .hook
@@ -407,7 +419,8 @@ impl<'a> Safety<'a> {
                     .any(|other| self.takes_out(other, &peer, planned))
         };
 
-        // Accept a key that no known host owns, because another program may announce instances too.
+        // Accept an announced key even if it belongs to no known host, because programs other than
+        // oxetcd may announce instances too.
         let is_substitute = |other: &&String| {
             let goes_down_too = self
                 .state
@@ -441,7 +454,8 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns whether a new hook that affects `peer` is in its first run, or about to retry it. Such a run holds no turn.
+    /// Returns whether a new hook that affects `peer` is running for the first time, or is about to
+    /// retry a failed first run. A first run takes no rollout turn.
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);
@@ -453,8 +467,8 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Returns whether `disruption` makes `peer` unfit to take over traffic during `planned`, even if `peer` is still
-    /// announced.
+    /// Returns whether `disruption` prevents `peer` from taking over the traffic of the host that
+    /// `planned` would take down. This can be true even if `peer` is still announced.
     fn takes_out(
         &self,
         disruption: &Disruption<'a>,
@@ -465,9 +479,9 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count the peer as available if its host is waiting for a turn behind the requester.
-        // Otherwise the two hosts would deadlock. A requester whose change has failed always goes
-        // first, because it may repeat its rollback at any time.
+        // Count `peer` as available if its host is queued behind the host of `planned`, so that the
+        // two hosts do not wait for each other. The host of `planned` is always ahead if its change
+        // has failed, because it may repeat its rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -480,9 +494,8 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // If the disruption is a failed hook, count the peer as unavailable only if the hook is
-        // known to affect the peer's service. Such a hook may take the service down at any time by
-        // repeating its rollback.
+        // A failed hook may take a service down at any time by repeating its rollback. Count `peer`
+        // as unavailable for that reason only if the hook is known to affect the peer's service.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
@@ -493,7 +506,8 @@ impl<'a> Safety<'a> {
             && disruption.affects(peer.key, peer.instance)
     }
 
-    /// Lists the instances of `service` on other hosts. Unauthenticated instances count only within the same rollout.
+    /// Lists the instances of `service` on other hosts. An instance known only from an
+    /// unauthenticated source is listed only if its host is in the same rollout as `planned`.
     fn list_peers(
         &self,
         planned: &Disruption<'a>,
@@ -515,7 +529,8 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns a blocker if all turns of the waiter's rollout are taken, or if a canary is still trying the change.
+/// Returns a blocker if all turns of the waiter's rollout are taken, or if the first host to try
+/// the change (the canary) has not finished.
 fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blocker> {
     let planned = &waiter.planned;
     let Hook {
@@ -527,7 +542,8 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         return None;
     }
 
-    // If this host is down, count only running turns, because the other turn holders may be waiting for it to recover.
+    // If this host's services are down, count only the hosts that are running a command or a
+    // rollback. Other hosts with a turn may be waiting for this host to recover.
     let mut holders = others
         .iter()
         .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())

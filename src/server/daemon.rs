@@ -134,7 +134,7 @@ async fn serve(
     Ok(())
 }
 
-/// The service that the daemon runs: a proxy if one is configured, and otherwise a server.
+/// The daemon's mode: `Proxy` on a worker, and `Server` on a member or a standby.
 enum Service {
     Server(Box<Server>),
     Proxy(Box<Proxy>),
@@ -290,10 +290,8 @@ async fn wait_for_leader(condition: &Observed, tls: &Tls) {
 /// A failed liveness check.
 #[derive(Debug, thiserror::Error)]
 enum Stalled {
-    /// The oldest pending write has waited this long to be synced to disk.
     #[error("a write to disk has not completed for {:.1} s", .0.as_secs_f32())]
     Disk(Duration),
-    /// The driver thread has not responded for this long.
     #[error("the driver thread has not responded for {:.1} s", .0.as_secs_f32())]
     Driver(Duration),
 }
@@ -408,8 +406,9 @@ fn describe_member(view: &AppliedState) -> Status {
     }
 }
 
-/// Returns a warning that lists the initial voters that have not joined, if there are any. After a migration, the old etcd
-/// may still be running on those hosts. It has no leader any more, so its clients time out.
+/// Returns a warning that lists the initial voters that have not joined, if there are any. After a
+/// migration, those hosts may still run the old etcd, whose clients time out because it has no
+/// leader.
 pub(super) fn describe_absent(store: &Store) -> Option<String> {
     let names = store.name_missing_voters().join(", ");
     (!names.is_empty()).then(|| {

@@ -12,10 +12,11 @@ use crate::membership::Membership;
 /// The reason that is reported when this member's store has diverged.
 const DAMAGE: &str = "the store differs from that of most members at the same index";
 
-/// The interval between checks for divergence.
+/// The interval between checks of whether this member's store differs from the majority's.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts a task that returns a description of the damage once the member must be replaced.
+/// Spawns a task that waits until this member's store is damaged and its peers have a quorum
+/// without it. The task returns a description of the damage.
 pub(super) fn watch_for_damage(
     handle: &Handle,
     membership: &Membership,
@@ -26,7 +27,9 @@ pub(super) fn watch_for_damage(
     watching
 }
 
-/// Waits until the member is damaged and its peers have a quorum without it, then returns a description of the damage.
+/// Waits until this member's store differs from the majority's, and the other members have a quorum
+/// without this member. Returns a description of the damage.
+///
 /// The member keeps running until then, because a damaged voter is better than a lost quorum.
 async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSender) -> String {
     let mut last_reason = String::new();

@@ -1,7 +1,8 @@
-//! Tells the driver when the disk of an idle member does not respond, or its log has vanished.
+//! Tells the Raft driver if an idle member's disk hangs, or if the WAL has vanished.
 //!
-//! A busy member detects a hung disk through its own writes. Test writes from an idle member would keep disks from
-//! sleeping, so this module reads the kernel's counters of pending I/O requests, which cover all programs.
+//! A busy member detects a hung disk through its own writes. An idle member makes no test writes,
+//! because they would keep the disk from sleeping. Instead, this module reads the kernel's count of
+//! pending I/O requests from all programs.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout after which a disk that completes none of its pending requests counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// Monitors the log and the disk that holds `directory`, until the driver stops.
+/// Tells the Raft driver if the WAL vanishes, or if the disk that holds `directory` hangs or
+/// recovers.
 pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: InputSender) {
     let mut device = BlockDevice::of(&directory);
     let mut ticks = interval(INTERVAL);

@@ -72,11 +72,12 @@ impl Embedded {
         self.member.client_endpoint()
     }
 
-    /// Waits until the member is ready. A later call waits until the member fails.
+    /// Waits until the member is ready. If called again after that, waits until the member fails.
     ///
     /// # Errors
     ///
-    /// [`Failure::Other`]: the member failed, or was removed from its own cluster.
+    /// - [`Failure::Other`]: the member failed, or was removed from its own cluster.
+    /// - `Failure::Directory`: the member's data is damaged.
     pub(crate) async fn wait(&mut self) -> Result<(), Failure> {
         match self.member.next_event().await? {
             MemberEvent::Ready => Ok(()),

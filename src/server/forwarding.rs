@@ -1,4 +1,4 @@
-//! Forwards a standby's client requests to the members, using the proxy's components.
+//! Forwards a standby's client requests to the members, with the same code that a worker uses.
 
 use std::sync::Arc;
 
@@ -14,7 +14,8 @@ use crate::http::proxy::{ProxyApi, ProxyRenewals};
 use crate::net::roles::can_be_client;
 use crate::net::tls::{Acceptor, Connector, Error, Trust};
 
-/// Starts forwarding requests from a standby. It continues until the standby's stop signal is set.
+/// Starts forwarding a standby's requests to the members. Forwarding continues until the standby
+/// stops.
 pub(super) fn start(
     config: &MemberConfig,
     tls: &Tls,
@@ -61,8 +62,10 @@ pub(super) fn start(
     });
 }
 
-/// Returns the TLS connector for the members' client ports. The connector presents a client certificate only if this standby
-/// requires certificates from all of its own clients. Otherwise anonymous callers could use the standby's certificate.
+/// Returns the TLS connector for the members' client ports.
+///
+/// The connector presents a client certificate only if this standby requires certificates from all
+/// of its own clients. This keeps anonymous callers from acting under the standby's certificate.
 fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     let read_ca = |files: &Option<TlsFiles>| files.as_ref()?.ca.clone();
     match (read_ca(&config.client_tls), read_ca(&config.peer_tls)) {
@@ -73,7 +76,8 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
             Connector::open(Trust::Only(ca), identity.cloned())
         }
         (None, peer_ca) => {
-            // Trust this host's certificate file too, because the members may share the certificate or a CA in its chain.
+            // Trust the certificates in this host's own certificate file too. The members may use
+            // the same certificate, or a CA from the same chain.
             let own_certificate = config.client_tls.iter().map(|files| files.cert.clone());
             let files: Vec<_> = own_certificate.chain(peer_ca).collect();
             if files.is_empty() {

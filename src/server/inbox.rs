@@ -12,8 +12,8 @@ use crate::store::{HistoryLimits, Store};
 use crate::transport::{Inbox, Report};
 use crate::wal::{RealDisk, StorageError};
 
-/// Returns a callback that converts reports from peer links into driver inputs. A received snapshot is already on disk,
-/// and is first loaded on a separate thread.
+/// Returns a callback that passes messages and events from peer connections to the Raft driver. A
+/// received snapshot is first loaded from disk on a separate thread.
 pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) -> Inbox {
     Arc::new(move |report| {
         let input = match report {
@@ -60,7 +60,6 @@ fn is_snapshot(message: &Message) -> bool {
     matches!(&message.body, Body::Raft(raft) if raft.kind == RaftKind::Snapshot)
 }
 
-/// An unusable snapshot from the leader.
 #[derive(Debug, thiserror::Error)]
 enum SnapshotError {
     #[error("the message does not describe a snapshot")]

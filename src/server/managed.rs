@@ -161,8 +161,8 @@ pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
         || entries.any(|entry| entry.kind == EntryKind::Command && is_host_change(&entry.data))
 }
 
-/// Requires an explicit `-tls` mode on a member whose cluster uses managed TLS, so that losing a systemd drop-in does not
-/// leave its ports unprotected.
+/// Fails unless the `-tls` mode is set explicitly. Call this for a member whose cluster uses
+/// managed TLS, so that a lost systemd drop-in cannot leave the member's ports unprotected.
 pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     if config.managed.is_on || config.managed.is_declined {
         return Ok(());

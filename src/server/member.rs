@@ -44,7 +44,8 @@ use crate::wal::{DataDir, EntryKind, Note, RealDisk, StorageError, random_number
 /// The polling interval while waiting for a log entry to be applied.
 const APPLIED_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Polling interval while the cluster is forming.
+/// The polling interval at startup while waiting for a majority of the members to join, or for this
+/// member's new name to be recorded.
 const FORMING_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The grace period at the end of shutdown for sending the last queued messages.
@@ -56,7 +57,7 @@ const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Maximum wait for a leadership transfer at shutdown. It must be shorter than the systemd unit's `TimeoutStopSec`.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// A running member.
+/// The running parts of a member: its Raft driver, its peer listener and its background tasks.
 pub(super) struct Member {
     running: Running,
     handle: Handle,
@@ -64,7 +65,8 @@ pub(super) struct Member {
     membership: Membership,
     /// Background tasks, such as the disk monitor. Dropping the set aborts them.
     tasks: JoinSet<()>,
-    /// The task that returns a description of the damage once this member must be replaced.
+    /// The task that watches for damage to this member's store. It finishes, with a description of
+    /// the damage, only if the member must be replaced.
     damaged: JoinSet<String>,
     /// The task that watches for a second cluster. It finishes only if this member must stop and
     /// join that cluster.
@@ -72,7 +74,8 @@ pub(super) struct Member {
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
     pages: Arc<Pages>,
-    /// With managed TLS, the state needed to enable access control. Clients are not served until it is enabled.
+    /// The state needed to enable access control under managed TLS. Clients are not served until
+    /// access control is enabled.
     managed: Option<(ManagedTls, Arc<Service>)>,
     stop: watch::Sender<bool>,
     /// The data directory, locked while this value lives.
@@ -88,7 +91,6 @@ pub(super) struct Member {
 pub(super) enum MemberEvent {
     /// The member has applied enough of the log to serve clients.
     Ready,
-    /// The member was removed from the cluster.
     Removed,
     /// The member's store is damaged, and its peers have a quorum without it.
     Damaged(String),
@@ -224,7 +226,8 @@ impl Member {
         self.membership.takeover = Some(state);
     }
 
-    /// Starts tasks that publish this member's `-v3-addr` URL to the cluster, and its client URLs if it has several.
+    /// Starts the tasks that publish this member's URLs to the cluster: its `-v3-addr` URL and, if
+    /// it has more than one, its client URLs.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
         let service = Service::new(self.handle(), V3Limits::default());
         let id = self.identity.id;
@@ -234,7 +237,6 @@ impl Member {
             .spawn(service.announce_client_urls(id, client_urls));
     }
 
-    /// Returns a handle to the member's driver and store.
     pub(super) fn handle(&self) -> Handle {
         self.handle.clone()
     }
@@ -244,12 +246,10 @@ impl Member {
         Endpoint::Member(Port::Client, self.pages.clone())
     }
 
-    /// Returns the request handler for the monitoring port.
     pub(super) fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Member(Port::Monitoring, self.pages.clone())
     }
 
-    /// Returns the request handler for the peer port.
     pub(super) fn peer_endpoint(&self) -> Endpoint {
         let pages = PeerPages::Member(self.membership.clone());
         Endpoint::Member(Port::Peer(pages), self.pages.clone())
@@ -318,8 +318,9 @@ impl Member {
         }
     }
 
-    /// Transfers leadership if this member is the leader. Waits for the election, because the successor needs this member's
-    /// last log entries and vote. Gives up after two attempts of one election timeout each.
+    /// Transfers leadership if this member is the leader. Waits for the election, because the
+    /// successor needs this member's last log entries and vote. Gives up after two election
+    /// timeouts, or after `TRANSFER_WAIT_MAX` if that is shorter.
     pub(super) async fn transfer_leadership(&self, election_timeout: Duration) {
         let me = self.identity.id;
         let leader = || self.handle.applied().raft_status.leader;
@@ -413,8 +414,9 @@ impl Member {
 
 /// Returns the credentials that this member accepts from joining hosts.
 ///
-/// The discovery token comes from the data directory, even if the options now name a different token. It is not accepted
-/// with managed TLS, or if a peer secret is configured and `-discovery` is not.
+/// The discovery token comes from the data directory, even if the options now name a different
+/// token. No discovery token is accepted with managed TLS, or if a peer secret is configured
+/// without `-discovery`.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
@@ -483,8 +485,8 @@ fn peers(
     )
 }
 
-/// Returns the callback that answers followers' requests about which enrolled hosts are alive. The
-/// leader handles these requests.
+/// Returns the callback with which the leader handles other members' requests about the liveness of
+/// enrolled hosts.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }
@@ -502,7 +504,6 @@ fn current_leader(handle: Handle) -> CurrentLeader {
     Arc::new(move || handle.applied().raft_status.leader)
 }
 
-/// Builds the consensus settings from the member's configuration.
 fn settings(
     config: &MemberConfig,
     cluster: ClusterId,
@@ -517,7 +518,6 @@ fn settings(
     Ok(settings)
 }
 
-/// Builds the description of this member for the HTTP endpoints.
 fn describe(
     config: &MemberConfig,
     cluster: ClusterId,
@@ -537,8 +537,10 @@ fn describe(
     }
 }
 
-/// Returns the log index that must be applied before clients are served: the commit index, or the last index for a
-/// single voter. The result is at least 1, so a member without data waits for the leader's snapshot.
+/// Returns the log index that must be applied before clients are served. This is normally the
+/// commit index, but a sole voter must apply its whole log.
+///
+/// The result is at least 1, so that a member without data waits for the leader's snapshot.
 fn needed_index(prepared: &PreparedMember) -> u64 {
     let recovered = &prepared.recovered;
     let last = recovered.entries.last().map_or(0, |entry| entry.index);
@@ -575,8 +577,9 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
     }
 }
 
-/// Waits until the cluster has recorded this member's new name, if it was renamed. Serving earlier
-/// would hide an ongoing drain from this host's agents, which look it up by name.
+/// Waits until the cluster has recorded the new name of a renamed member. Programs on this host
+/// look up their drain by host name, so they would miss an ongoing drain if the member served them
+/// earlier.
 async fn wait_for_name(handle: &Handle, own: &Identity) {
     let is_pending = || {
         (handle.applied().store.member(own.id)).is_some_and(|recorded| recorded.name != own.name)

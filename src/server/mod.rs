@@ -96,7 +96,7 @@ enum Role {
     Joining(Box<Member>, Box<Standby>),
     /// A member that was removed permanently. As in etcd 3, the server stops instead of becoming a standby.
     Removed(Box<Member>),
-    /// A change of roles failed, and the server stops.
+    /// A change of role, as from standby to member, has failed. The server stops.
     None,
 }
 
@@ -213,7 +213,8 @@ impl Server {
         Ok(server)
     }
 
-    /// Returns the server's TLS configuration.
+    /// Returns a shared handle to the server's certificates and secrets, with which they can be
+    /// reloaded.
     pub fn tls(&self) -> Tls {
         self.tls.clone()
     }
@@ -247,7 +248,8 @@ impl Server {
             registering.abort();
         }
 
-        // Keep a removed member until shutdown is complete, because it holds the lock on the data directory.
+        // Do not drop a removed member until the shutdown is complete, because dropping it would
+        // unlock the data directory.
         let mut removed = None;
         let member = match self.role {
             Role::Member(member) => Some(member),
@@ -259,8 +261,8 @@ impl Server {
                 standby.end_requests();
                 None
             }
-            // Treat the removal as a startup error if this member never saw a leader, because it
-            // was then removed before this process started.
+            // Report a startup error if this member has never seen a leader. In that case, the
+            // member was removed before this process started.
             Role::Removed(member) if member.handle().metrics().leader_changes.get() == 0 => {
                 return Err(Failure::Directory(describe_removal(&self.config)));
             }
@@ -386,8 +388,9 @@ impl Server {
         Ok(())
     }
 
-    /// Turns a removed member into a standby, and sets its data aside. In a cluster that was formed from etcd 3's
-    /// options or data, the server keeps its data and stops instead.
+    /// Turns a removed member into a standby, and moves its data into a subdirectory. If the
+    /// cluster was formed from etcd 3's options or data, the server instead leaves its data in
+    /// place and stops.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,
@@ -414,7 +417,8 @@ impl Server {
         self.stand_by(Box::new(prepared))
     }
 
-    /// Replaces a damaged member with a new identity that fetches all data from its peers. Clients are redirected meanwhile.
+    /// Replaces this member after its data was found to be damaged. The host rejoins with a new
+    /// identity, and fetches all data from its peers. Clients are redirected meanwhile.
     async fn heal(&mut self, damage: &str) -> Result<(), Failure> {
         let (Role::Member(mut member) | Role::Joining(mut member, _)) =
             std::mem::replace(&mut self.role, Role::None)
@@ -476,7 +480,8 @@ impl Server {
         Ok(())
     }
 
-    /// Makes the ports redirect to the leader and forward v3 calls.
+    /// Switches the ports to standby mode, in which they redirect requests to the leader and
+    /// forward v3 calls.
     fn show_standby(&mut self, standby: &Standby) -> Result<(), Failure> {
         forwarding::start(&self.config, &self.tls, &standby.pages, standby.leader());
         self.client.show(standby.client_endpoint())?;

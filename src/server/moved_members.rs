@@ -20,7 +20,7 @@ use crate::transport::{Inbox, Local, Purpose, Report, dial};
 /// The interval between searches for moved members while there is no leader. Elections usually finish sooner.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The sources of other members' addresses.
+/// The state needed to find members whose addresses have changed.
 pub(super) struct Search {
     local: Local,
     spec: MemberSpec,

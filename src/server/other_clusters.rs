@@ -44,8 +44,8 @@ pub(super) struct OtherClusters {
 }
 
 impl OtherClusters {
-    /// Starts the checks in a task. The task ends only if this member must stop and join another
-    /// cluster.
+    /// Spawns a task that checks whether peers belong to a different cluster. The task ends only if
+    /// this member must stop and join that cluster.
     pub(super) fn start(
         config: &MemberConfig,
         access: &PeerAccess,
@@ -82,8 +82,9 @@ impl OtherClusters {
         }
     }
 
-    /// Detects that a configured peer has founded a second cluster while this cluster is still unused. Returns a failure
-    /// if this member must stop and join that cluster. The larger cluster wins, and the lower address breaks a tie.
+    /// Watches for a configured peer that has founded a second cluster, while this member is alone
+    /// in an unused cluster. Returns a failure if this member must stop and join the peer's
+    /// cluster. The larger cluster wins, and the lower address breaks a tie.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
@@ -163,9 +164,11 @@ impl OtherClusters {
         WARNING_INTERVAL
     }
 
-    /// Watches for connections from another cluster while this is a single-member cluster. That
-    /// happens if this host was reinstalled while all other members were down. Returns a failure if
-    /// this member should stop and join the other cluster.
+    /// Watches for connections from another cluster while this cluster has only one member. Returns
+    /// a failure if this member should stop and join the other cluster.
+    ///
+    /// Such connections arrive if this host was reinstalled while all other members were down, and
+    /// so founded a new cluster.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {
@@ -196,8 +199,9 @@ impl OtherClusters {
         }
     }
 
-    /// Returns whether the peer reaches `state` within `START_TIMEOUT`. A starting peer may dial out before it reports
-    /// itself as a member.
+    /// Polls the peer until it reports `state`, and returns false after `START_TIMEOUT`. One poll
+    /// is not enough, because a starting peer may connect to this host before it reports itself as
+    /// a member.
     async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
         let mut backoff = PROBE_BACKOFF;
         let deadline = Instant::now() + START_TIMEOUT;
@@ -211,8 +215,9 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether this member may give up its cluster: the cluster is unused, and after a
-    /// restart this host could join another cluster that dials it.
+    /// Returns whether this member may abandon its cluster in order to join another. Its own
+    /// cluster must be unused. After a restart, this host must also be able to join a cluster that
+    /// connects to it.
     fn may_yield(&self) -> bool {
         let config = &self.config;
         let store = &self.handle.applied().store;

@@ -1,5 +1,7 @@
-//! Keeps `etcd.service` from starting with an empty store on a host that has another etcd's data. The unit lists such
-//! data directories before each start, because this process is sandboxed and unprivileged and may not be able to see them.
+//! Keeps `etcd.service` from starting with an empty store on a host that has another etcd's data.
+//!
+//! This process is sandboxed and unprivileged, so it may be unable to see other data directories.
+//! The systemd unit therefore lists them in a file before each start.
 
 use std::path::Path;
 

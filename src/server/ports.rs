@@ -32,7 +32,6 @@ pub(crate) struct Port {
     v3_sockets: Vec<TcpSocket>,
     /// The addresses of the listeners that answer `/version` in the v3 format.
     v3_listeners: Vec<SocketAddr>,
-    /// The addresses of the listeners without TLS.
     plain_listeners: Vec<SocketAddr>,
     /// The options shared by all TCP listeners.
     pub(super) options: ListenerOptions,
@@ -45,23 +44,21 @@ enum State {
     Reserved(Vec<TcpSocket>),
     /// A listening socket inherited from systemd. Connections wait in its accept queue until the port opens.
     Inherited(std::net::TcpListener),
-    /// Serves the current endpoint.
+    /// An open port. Holds the channel that sets the endpoint to serve, and the task that serves
+    /// it.
     Open(watch::Sender<Endpoint>, JoinHandle<()>),
     /// Opening the port failed.
     Failed,
 }
 
-/// A failure to bind or open a port.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PortError {
-    /// A socket cannot be bound to its address.
     #[error("cannot listen on {listen}: {}", explain_bind(.error, .flag))]
     Bind {
         listen: Listen,
         flag: &'static str,
         error: io::Error,
     },
-    /// The host in the option cannot be resolved.
     #[error("{flag}: cannot resolve the host {host}: {error}")]
     UnknownHost {
         host: String,
@@ -75,13 +72,11 @@ pub(crate) enum PortError {
         at: String,
         error: io::Error,
     },
-    /// The socket from the service manager cannot be used.
     #[error("cannot use the inherited socket for {flag}: {error}")]
     Inherited {
         flag: &'static str,
         error: io::Error,
     },
-    /// The port number that the kernel assigned cannot be read.
     #[error("cannot read the port of a socket: {0}")]
     UnknownPort(io::Error),
 }
@@ -177,7 +172,6 @@ impl Port {
         self.without_tls_at(&config.client.listen, &etcd3.plain_clients)
     }
 
-    /// Returns the options of the listener at this address.
     fn options_at(&self, address: io::Result<SocketAddr>) -> ListenerOptions {
         let is_among = |listeners: &[SocketAddr]| {
             address
@@ -242,11 +236,13 @@ impl Port {
         advertised_url(address, first.ok_or(io::ErrorKind::NotFound.into()))
     }
 
-    /// Reserves `-v3-addr`, if it is set, as a part of the client port. Returns its URL.
+    /// Reserves `-v3-addr`, if it is set, as an additional address of the client port. Returns the
+    /// URL of that address.
     ///
     /// # Errors
     ///
-    /// As for [`Port::reserve`]. If the address is the installation's default, a failure is only logged.
+    /// As for [`Port::reserve`]. If the address is the installation's default, a failure is only
+    /// logged.
     pub(super) async fn reserve_v3(
         &mut self,
         config: &MemberConfig,
@@ -460,8 +456,9 @@ fn bind_first(
                 SockRef::from(&socket).set_only_v6(is_v6_only)?;
             }
 
-            // Try without SO_REUSEADDR first, so that no other process can bind this port before it is opened. Some kernels
-            // remember that the option was set during the bind, even if it is cleared afterwards.
+            // Try without SO_REUSEADDR first, so that no other process can bind the port before
+            // this socket listens. Clearing the option after the bind is not enough, because some
+            // kernels remember that it was set.
             if socket.bind(address).is_err() {
                 // Retry with SO_REUSEADDR, because the previous process's connections may still be closing.
                 socket.set_reuseaddr(true)?;

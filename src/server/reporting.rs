@@ -1,5 +1,6 @@
 //! Publishes this host's status report, which `etcdctl host list` shows. Workers and standbys send
-//! the report to a member. A member saves its own statuses to disk, so that they survive a restart.
+//! the report to a member. A member saves the statuses of its host to disk, and restores them after
+//! a restart.
 
 use std::io;
 use std::sync::Arc;
@@ -149,7 +150,8 @@ impl WorkerReports {
         self.polled.send_replace(Some((member.clone(), result)));
     }
 
-    /// Sends the report whenever it changes or a member wants it, without delaying the polls. Never returns.
+    /// Sends this host's report whenever it changes or a member asks for it. Runs separately from
+    /// the polling of the members, so that sending does not delay a poll. Never returns.
     pub(super) async fn run(self: Arc<Self>, upstream: Arc<Upstream>) {
         let mut polled = self.polled.subscribe();
         let mut refusals = RepeatFilter::default();

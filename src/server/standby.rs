@@ -1,5 +1,6 @@
-//! A standby: a host for which the cluster has no free slot. It holds no data, redirects clients to the leader, requests
-//! the member list at intervals, and joins the cluster once it has a free slot.
+//! Runs a standby, a host for which the cluster has no free slot. A standby holds no data and
+//! redirects clients to the leader. It polls the member list, and joins the cluster once a slot is
+//! free.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,6 @@ pub struct Standby {
 /// A failure to refresh the member list.
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
-    /// No contacted host returned a member list.
     #[error("{0}")]
     NoMemberList(NoMemberList),
     /// The member list cannot be written to the data directory.
@@ -99,7 +99,8 @@ impl Standby {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
 
-    /// Returns the request handler for the monitoring port.
+    /// Returns the request handler that serves the monitoring port (`-metrics-addr`) while this
+    /// host is a standby.
     pub fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }
@@ -199,7 +200,6 @@ fn save(standby: &mut PreparedStandby, list: MemberList) -> Result<(), SyncError
     Ok(())
 }
 
-/// The outcome of an attempt to join.
 enum Attempt {
     Admitted(Box<PreparedMember>),
     /// The attempt failed. Holds the standby for the next attempt, and the reason.

@@ -27,7 +27,6 @@ pub struct Tls {
     pub(super) peer: Option<Acceptor>,
     /// The TLS settings for peer links, and the credentials with which this host joins a cluster.
     pub(super) access: PeerAccess,
-    /// Whether peer certificate files are configured.
     has_peer_files: bool,
     pub(super) managed: Option<ManagedTls>,
 }
@@ -146,12 +145,13 @@ impl Tls {
         Ok(warnings)
     }
 
-    /// Reloads certificates, keys, CAs and secrets atomically. Returns whether any are configured. Connections whose
-    /// certificate is no longer trusted end.
+    /// Reloads certificates, keys, CAs and secrets atomically, and closes connections whose
+    /// certificate is no longer trusted. Returns false if none of those files are configured.
     ///
     /// # Errors
     ///
-    /// [`Failure::Options`]: a file cannot be read or is not valid. The previous certificates and secrets stay in effect.
+    /// [`Failure::Options`]: a file cannot be read or is not valid. The previous certificates and
+    /// secrets stay in effect.
     pub fn reload(&self) -> Result<bool, Failure> {
         let prepared = self.prepare()?;
         let secrets = self.access.secrets.read_again();
@@ -204,7 +204,7 @@ impl Tls {
             .collect()
     }
 
-    /// Returns a warning for each CA of either port that has expired.
+    /// Returns a warning for each expired CA of the client port or the peer port.
     pub(super) fn describe_expired_cas(&self) -> BTreeSet<String> {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
         acceptors.flat_map(Acceptor::describe_expired_cas).collect()

@@ -11,26 +11,20 @@ use nix::unistd::{Group, chown};
 use crate::config::UnixSocket;
 use crate::host::Failure;
 
-/// A failure to open the socket.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SocketError {
-    /// Another process is listening on the path.
     #[error("another process listens on {0} (is another etcd running?)")]
     InUse(PathBuf),
-    /// The path exists but is not a socket.
     #[error("{0} exists and is not a socket")]
     NotASocket(PathBuf),
-    /// The configured group does not exist.
     #[error("group {0} does not exist")]
     UnknownGroup(String),
-    /// Changing the socket's group failed.
     #[error(
         "cannot give the socket to the group {0}: {1}; etcd must be in that group. For etcd.service, run \
          systemctl edit etcd and add the lines [Service], SupplementaryGroups={0}, PrivateUsers=no and \
          SystemCallFilter=@chown"
     )]
     Group(String, nix::Error),
-    /// A system call failed.
     #[error("cannot listen on {0}: {1}")]
     System(PathBuf, io::Error),
 }

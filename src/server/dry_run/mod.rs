@@ -49,7 +49,6 @@ struct DryRunOptions {
     options: Vec<OsString>,
 }
 
-/// Returns whether the command line asks for a dry run.
 pub(super) fn is_requested() -> bool {
     std::env::args_os().any(|word| word == "-dry-run" || word == "--dry-run")
 }

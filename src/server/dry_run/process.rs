@@ -14,7 +14,6 @@ const DATABASE: &str = "member/snap/db";
 /// A running etcd, recognized by its open database and WAL files.
 pub(super) struct EtcdProcess {
     pub(super) id: u32,
-    /// The program and its arguments.
     pub(super) command: Vec<String>,
     pub(super) variables: BTreeMap<String, String>,
     pub(super) directory: PathBuf,

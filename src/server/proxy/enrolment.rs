@@ -42,14 +42,16 @@ use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 /// this worker's name.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// The check-in interval for a member older than 0.4.0. It is shorter, because polling such a
-/// member does not reveal CA changes.
+/// The interval between a worker's enrolment requests to a member older than 0.4.0. It is shorter
+/// than `INTERVAL`, because such a member does not report CA changes in its responses to ordinary
+/// polls.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The check-in interval while the worker is refused or cannot reach a member.
+/// The interval between enrolment requests while the worker is refused or cannot reach a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout for one check-in. It exceeds the member's own request timeout.
+/// The timeout for one request that enrols the worker or keeps it enrolled. It exceeds the member's
+/// own request timeout.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The format version of the enrolment file in the data directory.
@@ -79,8 +81,10 @@ struct Record {
     /// Proofs that the cluster gave `cas` to this worker. They let members accept the worker after
     /// a restore from an older backup.
     endorsements: BTreeSet<String>,
-    /// The id of the last join token used. Only a token with a different id resets `cas`, because
-    /// the members may have retired the old token's CA.
+    /// The id of the last join token used.
+    ///
+    /// A new token resets `cas` to that token's CA. Restarting with the same token does not,
+    /// because the members may have retired its CA in the meantime.
     token: Option<ShortId>,
 }
 
@@ -112,7 +116,8 @@ impl Enrolment {
         let failed = |error: tls::Error| Failure::Other(error.to_string());
         let saved = stored.as_ref().map(Record::encode);
         let mut record = match stored {
-            // Keep the enrolled name if only the hostname changed, as a member does.
+            // Keep the name under which this worker enrolled, even if the hostname has changed
+            // since. Members keep their names in the same way.
             Some(stored) if stored.name == config.name || config.can_keep_name() => stored,
             Some(stored) if token.is_none() => {
                 return Err(Failure::Options(format!(
@@ -233,12 +238,14 @@ impl Enrolment {
         }
     }
 
-    /// Sends a check-in to the known members, then the configured peers, then the hosts found by
-    /// discovery. Returns the first verdict, or a refusal that lists the errors if no host gave a
-    /// verdict.
+    /// Asks the cluster to accept or confirm this worker's enrolment. Tries the known members, then
+    /// the configured peers, then the hosts found by discovery.
+    ///
+    /// Returns the first acceptance or refusal. If no host gives either, returns a refusal that
+    /// lists the errors.
     async fn check_in(&self, upstream: &Upstream, members: Vec<Address>) -> Verdict {
-        // If all members are unresponsive, skip the peer addresses on their hosts, which would time
-        // out too.
+        // If no member responds, skip the configured peer addresses that point to the same hosts,
+        // because those requests would time out too.
         let is_stalled = |member| upstream.dialer.is_stalled(member);
         let is_stall = !members.is_empty() && members.iter().all(is_stalled);
         let peers = self.peers.iter().filter(|peer| {
@@ -297,7 +304,8 @@ impl Enrolment {
         None
     }
 
-    /// Sends a check-in to `address`, with the join token if the worker is not currently accepted.
+    /// Asks the member at `address` to confirm this worker's enrolment. Includes the join token if
+    /// the worker is not currently accepted.
     ///
     /// The token is sent only to a server certified by the token's own CA, because another trusted
     /// CA may derive from a stolen secret.
@@ -329,8 +337,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends a check-in over a dedicated connection, which a member serves even if this host is not
-    /// enrolled.
+    /// Sends a request that enrols this worker or reports it as alive. Uses a dedicated connection,
+    /// which a member serves even if this host is not enrolled.
     async fn send(
         &self,
         mut connection: Connection,

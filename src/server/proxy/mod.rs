@@ -29,7 +29,7 @@ use crate::{bootstrap, limits};
 use enrolment::Enrolment;
 pub(super) use tracker::Tracker;
 
-/// A running proxy.
+/// A running worker, which forwards its clients' requests to the members.
 pub(super) struct Proxy {
     pub(super) tls: Tls,
     pub(super) route: watch::Receiver<Route>,

@@ -14,8 +14,8 @@ use crate::util::backoff::{Backoff, jitter};
 /// The delay before each attempt to switch back to the worker's preferred (home) member.
 const RETURN_DELAY: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(60));
 
-/// The shorter retry delay used when the home member is healthy, but switching to it timed out
-/// under load.
+/// The shorter retry delay used when the worker's preferred member is healthy, but switching to it
+/// timed out under load.
 const BUSY_DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A worker's ranking of the members, and its schedule for switching back to the top-ranked member.

@@ -30,8 +30,8 @@ pub(super) struct Polled {
     pub(super) cluster: String,
     /// The client addresses of all members.
     pub(super) listed: Vec<Address>,
-    /// A digest of the members' URLs and CAs. `None` if the member is older than 0.4.0, in which
-    /// case `quorum` is absent too.
+    /// A digest of all members' URLs and CAs. If the polled member is older than 0.4.0, both this
+    /// field and `quorum` are `None`.
     pub(super) members_digest: Option<u64>,
     pub(super) has_leader: bool,
     pub(super) quorum: Option<Quorum>,
@@ -46,7 +46,7 @@ impl Polled {
     }
 }
 
-/// The state shared by all polls in one health check of the proxy's route.
+/// The state shared by all polls during one check of which member the proxy should forward to.
 #[derive(Clone, Copy)]
 pub(super) struct Poller<'a> {
     pub(super) upstream: &'a Upstream,
@@ -98,7 +98,8 @@ impl Poller<'_> {
         Ok(Found::Member(polled))
     }
 
-    /// Returns the state of a member, if it responds in time, is healthy, and belongs to the route's cluster.
+    /// Polls the member at `address`. Returns its state if it responds in time, is healthy, and
+    /// belongs to the cluster that this host forwards requests to.
     pub(super) async fn poll_healthy(
         self,
         address: &Address,

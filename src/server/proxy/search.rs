@@ -1,4 +1,5 @@
-//! Polls several addresses concurrently to find a healthy member for the proxy to forward to.
+//! Polls several addresses concurrently to find a healthy member to which requests can be
+//! forwarded.
 
 use std::io;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// Maximum wait for each further response after an unhealthy member has responded. The limit keeps
-/// a frozen member from delaying the next health check.
+/// The timeout for each further response, once the search has found an unhealthy member. Without
+/// it, a member that never responds would delay the next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The minimum store index after a recovery or restore, both of which make the index jump. It
@@ -36,8 +37,8 @@ pub(super) enum NoRoute {
 pub(super) struct Search<'a> {
     poller: Poller<'a>,
     asked: Vec<Address>,
-    /// A fallback member that responded but lacks a leader or quorum. The member currently in use
-    /// is preferred.
+    /// A member that responded but lacks a leader or quorum, kept in case no healthy member is
+    /// found. If several qualify, this is preferably the member already in use.
     unhealthy: Option<Polled>,
     foreign: Vec<Polled>,
     /// Whether an error suggests a TLS mismatch: a failed handshake, or a non-HTTP response to a

@@ -35,8 +35,9 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// unhealthy. Each such poll opens new connections.
 const PEERS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The grace period for the member in use to recover before the proxy switches to a healthy member.
-/// It avoids needless failovers, because all members recover together after a stall or election.
+/// The time that the worker's current member gets to recover, once another member is found healthy.
+/// This avoids needless failovers after a stall or an election, when all members recover at about
+/// the same time.
 const LAST_CHANCE: Duration = Duration::from_millis(250);
 
 /// Maximum time for which requests are paused while the proxy switches back to its preferred
@@ -50,14 +51,14 @@ const TIME_LIMIT_MIN: Duration = Duration::from_secs(2);
 /// The format version of the member list saved in the data directory.
 const RECORD_VERSION: u64 = 1;
 
-/// The background task that chooses the member to which a proxy or standby forwards requests.
+/// The background task that chooses the member to which a worker or standby forwards requests.
 pub(in crate::server) struct Tracker {
     pub(in crate::server) upstream: Arc<Upstream>,
     /// The directory in which the member list is saved. `None` on a standby, which saves the list
     /// itself.
     directory: Option<DataDir>,
     peers: Vec<Address>,
-    /// On a standby, the current leader, which is polled instead of `peers`. `None` on a proxy.
+    /// On a standby, the current leader, which is polled instead of `peers`. `None` on a worker.
     leader: Option<watch::Receiver<Option<Member>>>,
     tokens: Option<TokenDirectory>,
     has_tls: bool,
@@ -71,9 +72,10 @@ pub(in crate::server) struct Tracker {
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
-    /// The last response of the member in use.
+    /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// When a check last found a healthy member, or was allowed to poll `peers`.
+    /// The last time that a check found a healthy member, or was allowed to fall back to the
+    /// addresses in `peers`. Used to limit that fallback to once per `PEERS_INTERVAL`.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -129,7 +131,6 @@ impl Tracker {
         })
     }
 
-    /// Creates the tracker for a standby of `cluster`.
     pub(in crate::server) fn of_standby(
         config: &MemberConfig,
         cluster: ClusterId,
@@ -169,8 +170,8 @@ impl Tracker {
                 continue;
             }
             if !was_pinned {
-                // Poll again at once to send a heartbeat. The first poll omits it if the cluster id
-                // was still unknown.
+                // Poll again at once to send a heartbeat, because the first poll carries no
+                // heartbeat if the cluster id was still unknown.
                 continue;
             }
 
@@ -239,8 +240,8 @@ impl Tracker {
         self.record(&route);
         self.publish(route, departure);
 
-        // Update the quorum confirmation only from a healthy member. Otherwise leave the previous
-        // confirmation to expire.
+        // Record the member's confirmation that it has a quorum only if the member is healthy. If
+        // it is not, let the previous confirmation expire.
         if member.is_healthy() {
             self.upstream.quorum.send_replace(member.quorum);
         }
@@ -275,8 +276,8 @@ impl Tracker {
             .placement
             .find_due_home(self.last.as_ref()?, &self.peers)?;
 
-        // Poll the home member before pausing requests, so that they are not delayed if it is still
-        // down.
+        // Poll this worker's preferred member first, so that requests are not paused needlessly
+        // while that member is still down.
         let route = self.upstream.route.borrow().clone();
         self.poller(&route)
             .poll_healthy(&home, Freshness::Recent, RETRY_INTERVAL)
@@ -284,8 +285,8 @@ impl Tracker {
             .quorum?;
         self.placement.retry_soon();
 
-        // Pause requests until the home member has applied all acknowledged writes, so that clients
-        // still read their own writes after the switch.
+        // Pause requests until the preferred member `home` has applied all acknowledged writes, so
+        // that clients still read their own writes after the worker switches to it.
         let pausing = Arc::clone(&self.upstream.requests).write_owned();
         let _paused = timeout(MOVE_TIME_MAX / 2, pausing).await.ok()?;
         let member = self
@@ -306,8 +307,8 @@ impl Tracker {
         }
     }
 
-    /// Describes a failed search. Suggests a join token if the members appear to use TLS and this
-    /// proxy has no TLS settings.
+    /// Explains why no usable member was found. Suggests a join token if the members appear to use
+    /// TLS and this worker has no TLS settings.
     fn explain(&self, fault: &NoRoute) -> String {
         let mut text = self.upstream.name_expiry(fault.to_string());
         if matches!(
@@ -325,7 +326,8 @@ impl Tracker {
         text
     }
 
-    /// Keeps the member in use while it is healthy; otherwise searches for another.
+    /// Returns the member to forward requests to. This is the current member while it is healthy,
+    /// or else the result of a new search.
     async fn find_member(&self, old: &Route, asks_peers: bool) -> Result<Polled, NoRoute> {
         let poller = self.poller(old);
         let in_use = match old.members.first() {
@@ -345,8 +347,9 @@ impl Tracker {
             return Ok(found);
         }
 
-        // Give the member in use one last poll, with a hard timeout. `poll_healthy` alone keeps
-        // waiting while the member answers other requests, which it may do without a quorum.
+        // Poll the current member one last time. The outer timeout is needed because `poll_healthy`
+        // keeps waiting while the member answers other requests, which even a member without a
+        // quorum may do.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))

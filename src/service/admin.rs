@@ -23,7 +23,8 @@ impl Service {
         }
 
         if self.applied().store.hosts().is_managed {
-            // Catch up first, because the v3 ranges to change depend on the role's current ranges.
+            // Wait until the local store is up to date, because the change to a role's v3 key
+            // ranges is computed from its current ranges.
             self.barrier().await?;
         }
 
@@ -37,7 +38,8 @@ impl Service {
             store.check_paths(grant).map_err(ServiceError::Access)?;
         }
 
-        // Try the change on a copy to get a typed refusal, because a committed command reports only the error text.
+        // Try the change on a copy of the store first, to get a typed error. A command that fails
+        // in the Raft log returns only an error text.
         let created = match store.clone().change_rules_and_ranges(&change) {
             Err(Refusal::InvalidName(name)) if !name.is_empty() => {
                 Err(Refusal::Invalid(NAME_NEEDS_VERSION))
@@ -56,8 +58,9 @@ impl Service {
         Ok(created)
     }
 
-    /// Updates a role's v3 key ranges to match a change of its paths, using only commands of cluster version 4.
-    /// After a partial failure, repeating the request completes the update.
+    /// Updates a role's v3 key ranges to match a change of the role's v2 path permissions. Uses
+    /// only commands that cluster version 4 supports. After a partial failure, repeating the
+    /// request completes the update.
     async fn change_ranges(&self, change: &Change) -> Result<(), ServiceError> {
         let found = self.applied().store.find_range_changes(change);
         let (role, ranges) = found.unwrap_or_default();
@@ -92,7 +95,6 @@ impl Service {
         Ok(())
     }
 
-    /// Returns a backup of the applied state.
     pub(crate) fn backup(&self) -> Backup {
         self.handle.backup()
     }

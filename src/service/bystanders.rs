@@ -10,14 +10,16 @@ use crate::fleet::rollout::legacy::Records;
 use crate::fleet::rollout::{Change, Group, Refusal, Request, Response, RolloutStep, Verdict};
 use crate::store::Store;
 
-/// Private rollout records for each enrolled client. They remember the client's halts, so that its hook does not apply and
-/// roll back the same bad values forever.
+/// Separate, unreplicated rollout records for each host that is enrolled as a client. They remember
+/// the values that failed on the client, so that its hook does not apply and roll back those values
+/// forever.
 #[derive(Default)]
 pub(super) struct Bystanders(Mutex<BTreeMap<String, Records>>);
 
 impl Bystanders {
-    /// Applies a client's rollout step. The client is blocked only from values that have failed, either on the client or on a
-    /// host of the rollout.
+    /// Handles a rollout request from a host that is enrolled as a client. Such a host takes no
+    /// turns. It must wait only if the requested values have already failed, either on that host or
+    /// on a host of the rollout.
     pub(super) fn take_step(
         &self,
         store: &Store,
@@ -30,7 +32,8 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // Clear the client's halt when its hook restarts, because `rollout resume` does not affect these private records.
+        // Clear the client's halt when its hook restarts (`seen` is 0). `rollout resume` cannot
+        // clear it, because a client's records exist only in this member's memory.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }
@@ -61,8 +64,9 @@ impl Bystanders {
     }
 }
 
-/// Returns whether `name` is an enrolled client, which takes no part in rollouts. Always false below cluster version 5,
-/// where an older member may still register the client as a participant.
+/// Returns whether `name` is an enrolled client. Clients take no part in rollouts. Always returns
+/// false below cluster version 5, because a member of an older release may still register the
+/// client in a rollout.
 pub(super) fn is_bystander(store: &Store, name: &str) -> bool {
     store.version() >= ClusterVersion::V5
         && store

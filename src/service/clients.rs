@@ -56,9 +56,9 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Include `terms`, which carries the expiry, even below cluster version 5 if an expiry
-            // is set. Such a cluster then refuses the change, instead of enrolling a client that
-            // never expires.
+            // Always include `terms` if the client has an expiry. A cluster below version 5 does
+            // not support `terms` and refuses the change, which is safer than enrolling a client
+            // that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

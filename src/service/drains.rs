@@ -19,7 +19,8 @@ use crate::membership::reports::Reports;
 /// timeout, the leader adds any missing services to the drain later.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The maximum wait with [`DrainMode::Wait`]. It is well below the 30 s response timeout of released clients.
+/// The maximum wait with `DrainMode::Wait`. It is well below the 30 s after which clients of
+/// earlier releases time out.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -164,8 +165,9 @@ impl Service {
         self.change_records(&change).await
     }
 
-    /// Lists the services in a host's report, to attach to its request. Returns an empty list if the cluster has a coordinator,
-    /// which reads the reports itself and checks the permissions of their senders.
+    /// Lists the services that `host` last reported, so that they can be attached to a request
+    /// about the host. Returns an empty list from cluster version 6 on, where the coordinator reads
+    /// the reports itself and checks their senders' permissions.
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,

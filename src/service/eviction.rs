@@ -16,7 +16,8 @@ use crate::fleet::rollout::{Cause, Change, DrainOrder, Request, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
 
-/// The interval at which the leader looks for leftover records of revoked hosts and of clients.
+/// The interval at which the leader looks for rollout and drain records to remove: those of revoked
+/// hosts, and those that release 0.2.0 created for clients.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Service {
@@ -124,7 +125,8 @@ impl Service {
             self.change_records(change).await?;
         }
 
-        // Match only workers, because other lock holders are not listed under an enrolled name.
+        // Match only workers. Revocation goes by the name under which a host enrolled, and other
+        // lock holders are not listed under that name.
         let is_revoked_worker = |holder: &RebootHolder| {
             holder.is_worker
                 && holder

@@ -16,13 +16,14 @@ use crate::fleet::rollout::state::FollowerName;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// How long one request may wait for followers. It is below the timeouts of clients and proxies.
+/// The longest that one request waits for hooks to apply a change of an announced key. It is
+/// shorter than the timeouts of clients and proxies.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The maximum number of pending followers listed in one response.
+/// The maximum number of hooks that one response lists as not having applied a change.
 const PENDING_MAX: usize = 100;
 
 /// A state hook that watches announced keys, taken from a trusted host report.
@@ -43,7 +44,8 @@ impl Follower {
 }
 
 impl Service {
-    /// Waits briefly until all followers of a key have applied a change, and returns those that have not.
+    /// Waits briefly until all hooks that watch a key have applied a change. Returns the hooks that
+    /// have not.
     ///
     /// # Errors
     ///
@@ -62,11 +64,12 @@ impl Service {
         let deadline = Instant::now() + WAIT_MAX;
         let mut changes = reports.subscribe();
 
-        // Fetch the other members' reports, because their change notifications can be lost.
+        // Fetch the host reports from the other members, because a notification about a changed
+        // report can be lost.
         let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
 
-        // Look up the index at which the key last changed, and wait for that index. `query.index`
-        // may be higher, and a follower advances only when its own keys change.
+        // Wait for the index at which the key last changed, not for `query.index`. A hook's index
+        // advances only when its own keys change, so it might never reach `query.index`.
         let store = self.applied().store.clone();
         let changed_at = store.find_last_change(query.api, &query.key, query.index);
 
@@ -99,7 +102,8 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the change is too old to be in the history, assume that idle followers have applied it.
+        // If the change is too old to be in the history, assume that the hooks which report being
+        // up to date have applied it.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
@@ -118,7 +122,8 @@ fn find_progress(
         }));
     }
 
-    // Shorten the list from the middle, so that it keeps both failing and working followers.
+    // Sort the failing hooks first, and drop any excess from the middle. The shortened list then
+    // still has both failing and working hooks.
     pending.sort_by_key(|follower| !follower.is_failing);
     if pending.len() > PENDING_MAX {
         pending.drain(PENDING_MAX / 2..pending.len() - PENDING_MAX / 2);
@@ -130,7 +135,8 @@ fn find_progress(
     }
 }
 
-/// Lists the followers in a report that match `is_wanted` and whose keys the report's sender may read.
+/// Lists the hooks in `report` that watch announced keys and match `is_wanted`. Skips a hook if
+/// `sender` may not read its keys.
 pub(super) fn list_followers(
     store: &Store,
     sender: &Principal,
@@ -144,8 +150,9 @@ pub(super) fn list_followers(
             continue;
         };
 
-        // Skip a failing follower on a drained host, so that draining a broken load balancer unblocks other hosts. Keep a
-        // working follower, because it may still carry traffic.
+        // Skip a failing hook on a drained host, so that draining a broken load balancer unblocks
+        // other hosts. Still wait for a working hook there, because its load balancer may carry
+        // traffic.
         let is_excused = facts.is_failing && !store.records().own(&report.name).drains.is_empty();
         let may_read = |key: &String| may_follow(store, sender, facts.api, key);
         if is_excused || !facts.keys.iter().all(may_read) {

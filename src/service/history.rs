@@ -1,4 +1,5 @@
-//! Reads of the change history, and atomic updates of key prefixes. Callers must wait for a read barrier first.
+//! Reads the change history, and updates key prefixes atomically. Callers must first await
+//! `Service::barrier`, so that this member's store is up to date.
 
 use std::sync::Arc;
 
@@ -24,7 +25,6 @@ const ATTEMPTS_MAX: usize = 3;
 /// The limit on concurrent prefix comparisons and history searches.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
-/// The failure of an operation on the history.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HistoryFailure {
     #[error(transparent)]
@@ -90,13 +90,14 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the keyspace (v2 or v3) that `order` changes.
+    /// Returns the keyspace (v2 or v3) that an operation such as an apply or an undo changes.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         let store = self.applied().store.clone();
         store.find_changed_keyspace(order)
     }
 
-    /// Commits a history command. A retry with the same idempotency key returns the first result.
+    /// Commits an apply, undo, track or untrack command. A retry with the same idempotency key
+    /// returns the first result.
     pub(crate) async fn commit_order(
         &self,
         caller: Principal,
@@ -117,7 +118,9 @@ impl Service {
         let command = Arc::new(command);
 
         for attempt in 0..=ATTEMPTS_MAX {
-            // Check locally, to keep a refused command out of the log and to learn the outcome of the previous proposal.
+            // Look in the local store for the result of an earlier attempt. If there is none,
+            // validate the command before proposing it, to keep a refused command out of the Raft
+            // log.
             let command = Arc::clone(&command);
             let trial = self.search(move |store| match store.find_order_result(command.token) {
                 None => store.check_order(&command).map(|()| None),

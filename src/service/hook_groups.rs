@@ -12,7 +12,8 @@ use crate::membership::reports::Reports;
 use crate::store::Store;
 
 impl Service {
-    /// Returns each prefix of hook definitions that the caller may read, with the hosts that load hooks from it.
+    /// Returns the key prefixes that hold hook definitions, each with the hosts that load hooks
+    /// from it. Omits prefixes that the caller may not read.
     pub(crate) fn list_hook_groups(&self, caller: &Principal, reports: &Reports) -> Vec<HookGroup> {
         let store = self.applied().store.clone();
         let rules = store.access();

@@ -25,7 +25,8 @@ use crate::net::managed::MemberTls;
 use crate::net::tls;
 use crate::store::codec::encode_host_change;
 
-/// How long a host must be silent, as seen by the leader, before a different key may enrol under its name.
+/// How long the leader must have heard nothing from a host before a worker with a different key
+/// pair may enrol under the same name.
 pub(super) const SILENCE: Duration = Duration::from_secs(60);
 
 /// The interval at which a follower forwards the workers' check-ins (heartbeats) to the leader.
@@ -46,27 +47,34 @@ const UPDATES: Rate = Rate {
 /// The maximum delay before the connections of a host that has lost access are closed. Its requests fail immediately.
 const CLOSE_DELAY: Duration = Duration::from_millis(200);
 
-/// How long this member waits to apply an enrolment that another member has just committed.
+/// How long this member waits for its own store to catch up with an enrolment that another member
+/// has just committed.
 pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The state of managed TLS that is not replicated.
+/// This member's local state for managed TLS. It is not replicated.
 pub(super) struct Registrar {
     pub(super) tls: Arc<MemberTls>,
     pub(super) uses: Uses,
     pub(super) administration: Administration,
     activity: Mutex<Activity>,
-    /// A value whose change makes open connections recheck their access. Its fields are: how often a host has lost access,
-    /// how often the peer secrets were replaced, whether access control is on, and the expired host keys.
+    /// A value whose change makes open connections recheck their access. Its fields are:
+    ///
+    /// 1. The number of times that a host has lost access.
+    /// 2. The number of times that the peer secrets were replaced.
+    /// 3. Whether access control is on.
+    /// 4. The expired host keys.
     epoch: watch::Sender<(u64, u64, bool, Vec<KeyId>)>,
 }
 
-/// The hosts' last check-ins and rate limiter state.
+/// The time of each host's last check-in, and the state of the rate limiters.
 #[derive(Default)]
 struct Activity {
-    /// When each host key last checked in, directly or through a follower. If a host has never checked in, this is the time
-    /// at which another host first tried to enrol under its name.
+    /// When each enrolled host last contacted a member, by the id of the host's key. For a host
+    /// that was never heard from, this is when another host first tried to enrol under the same
+    /// name.
     heard: BTreeMap<KeyId, Instant>,
-    /// When each rate limiter allows a full burst again. Each enrolled key has its own entry; new enrolments share `None`.
+    /// The time at which each rate limiter allows a full burst again. Each enrolled host has its
+    /// own limiter, stored under its TLS key. All new enrolments share the limiter under `None`.
     refilled_at: BTreeMap<Option<KeyId>, Instant>,
 }
 
@@ -76,9 +84,9 @@ struct Rate {
     interval: Duration,
 }
 
-/// A worker's enrolment or check-in request.
+/// A worker's request to enrol, or the periodic request with which it stays enrolled.
 pub(crate) struct Application {
-    /// The key with which the worker authenticated in the TLS handshake.
+    /// The ID of the public key with which the worker authenticated in the TLS handshake.
     pub(crate) key: KeyId,
     pub(crate) name: String,
     pub(crate) token: Option<String>,
@@ -86,7 +94,6 @@ pub(crate) struct Application {
     pub(crate) endorsements: Vec<String>,
 }
 
-/// The failure of an operation on hosts.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HostError {
     #[error(transparent)]
@@ -166,15 +173,18 @@ impl Registrar {
 }
 
 impl Activity {
-    /// Returns whether `key` has been silent for [`SILENCE`]. Only the time since this member became the leader counts.
+    /// Returns whether the host with the public key `key` has not checked in for [`SILENCE`]. Only
+    /// the time since this member became the leader counts.
     fn is_silent(&mut self, key: KeyId, time_as_leader: Duration, now: Instant) -> bool {
-        // Start the timer now for an unknown key, because another member may have just enrolled the host.
+        // If this host key has never checked in, count its silence from now, because another member
+        // may have just enrolled the host.
         let heard = *self.heard.entry(key).or_insert(now);
         now.duration_since(heard).min(time_as_leader) >= SILENCE
     }
 
-    /// Returns whether the rate limit allows another update of the `enrolled` key, and if so counts it. `None` stands for a
-    /// new enrolment.
+    /// Returns whether the rate limit allows another change to an enrolment, and if so counts the
+    /// change. `enrolled` identifies the host by its TLS key, and is `None` for a host that is not
+    /// enrolled yet.
     fn admit_update(&mut self, enrolled: Option<KeyId>, now: Instant) -> bool {
         let Rate { burst, interval } = if enrolled.is_some() {
             UPDATES
@@ -209,8 +219,9 @@ impl Service {
             .unwrap_or_default()
     }
 
-    /// Returns the name and enrolment of the host with this key. Fails if the key is unknown or no longer valid, if the host
-    /// has none of the current CAs, or if access control is off.
+    /// Returns the name and enrolment of the host with this public key. Fails if the key is unknown
+    /// or no longer valid, if the host has none of the cluster's current CA certificates, or if
+    /// access control is off.
     pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
         let hosts = self.hosts();
         let (name, host) = hosts.find_record(key)?;
@@ -229,8 +240,8 @@ impl Service {
         Ok((name.to_owned(), enrolment.clone()))
     }
 
-    /// Waits until `is_admitted` returns false, so that a host's connection can be closed. It is re-evaluated whenever a host
-    /// loses its rights or the secrets change.
+    /// Waits until `is_admitted` returns false, so that the caller can close a host's connection.
+    /// Calls `is_admitted` again whenever a host loses its rights or the peer secrets change.
     pub(crate) async fn wait_for_withdrawal(&self, is_admitted: impl Fn(&Self) -> bool) {
         let Ok(registrar) = self.registrar() else {
             return;
@@ -239,8 +250,9 @@ impl Service {
         while is_admitted(self) && epoch.changed().await.is_ok() {}
     }
 
-    /// Wakes [`Service::wait_for_withdrawal`] whenever a host loses its rights, a key expires or the secrets change. Returns
-    /// immediately without managed TLS.
+    /// Wakes the callers of [`Service::wait_for_withdrawal`] whenever a host may have lost access:
+    /// its rights are removed, its TLS key expires, or the cluster's secrets change. Returns
+    /// immediately if managed TLS is off.
     pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             let hosts = self.hosts();
@@ -270,7 +282,8 @@ impl Service {
         }
     }
 
-    /// Relays check-ins to the leader, because a worker may reach only this member. Returns immediately without managed TLS.
+    /// Periodically tells the leader which enrolled hosts have contacted this member, because a
+    /// worker may be unable to reach the leader itself. Returns immediately if managed TLS is off.
     pub(crate) async fn relay_check_ins(self: Arc<Self>) {
         let mut since = Instant::now();
         while let Ok(registrar) = self.registrar() {
@@ -289,12 +302,17 @@ impl Service {
         }
     }
 
-    /// Records relayed check-ins or answers a silence query, on the leader. Returns true only if the queried host is silent.
+    /// Handles a follower's message about which workers are alive. The message either relays
+    /// workers' heartbeats, which the leader records, or asks whether one worker's heartbeats have
+    /// stopped.
+    ///
+    /// Returns true only if this member leads and the queried worker's heartbeats have stopped.
     pub(crate) fn handle_presence(&self, request: &Presence) -> bool {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member leads, because a former leader would relay the keys as fresh check-ins.
+        // Ignore the request unless this member leads. A former leader would forward the recorded
+        // hosts to the new leader, as if it had just heard from them.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -312,7 +330,8 @@ impl Service {
         }
     }
 
-    /// Returns whether the leader confirms that the host with this key is silent.
+    /// Returns whether the leader confirms that the host enrolled with the public key `key` has
+    /// stopped checking in.
     async fn is_silent(&self, key: KeyId) -> Result<bool, HostError> {
         let request = Presence::IsSilent(key);
         let sending = self.registrar()?.administration.send_presence(&request);
@@ -373,8 +392,9 @@ impl Service {
         Ok(checked.and_then(Result::err))
     }
 
-    /// Records a new join token that an enrolled worker presents. Tokens of every role are recorded, because a revoked
-    /// worker could use any of them to enrol again.
+    /// Records that an enrolled worker has presented a new join token. The token is recorded
+    /// whatever its role, because the worker could use any token to enrol again after being
+    /// revoked.
     async fn record_later_token(&self, key: KeyId, claims: Claims) -> Result<(), HostError> {
         let Claims {
             id,
@@ -396,11 +416,11 @@ impl Service {
         self.commit(&change).await
     }
 
-    /// Finds the enrolment of a host that checks in.
+    /// Finds the stored enrolment of the host that sent `application`.
     ///
     /// The enrolment may list only old CAs, for example after restoring a backup from before a
-    /// secret rotation. The host is then accepted if it presents an endorsement, which proves that
-    /// it has received a current CA.
+    /// secret rotation. The host is then accepted only with an endorsement: a proof, issued by a
+    /// member, that the host has received a current CA.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
         let key = application.key;
         let tls = &self.registrar()?.tls;
@@ -417,7 +437,8 @@ impl Service {
         found
     }
 
-    /// Returns endorsements with which the host with this key can later prove that it received this member's CAs.
+    /// Returns a MAC of a host's `key` for each peer secret. The host presents these MACs later, to
+    /// prove that it received this member's CAs.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))
@@ -501,8 +522,8 @@ impl Service {
         Ok(())
     }
 
-    /// Fails if forgetting the revoked host `name` would let it enrol again, for example with a join token that is still
-    /// valid.
+    /// Fails if deleting the record of the revoked host `name` would let the host enrol again, for
+    /// example with a join token that is still valid.
     pub(crate) fn check_forgettable(&self, name: &str) -> Result<(), HostError> {
         let hosts = self.hosts();
         let Some(host) = hosts.get(name).filter(|host| host.is_revoked) else {
@@ -520,7 +541,7 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether a join token is valid at this member, or else why it is not.
+    /// Returns the state of a join token as this member sees it, such as valid, revoked or expired.
     pub(crate) fn rate_token(&self, hosts: &Hosts, id: ShortId) -> TokenState {
         let cas = self.cas();
         match hosts.used_tokens.get(&id).and_then(|used| used.validity) {
@@ -545,8 +566,8 @@ impl Service {
         self.commit(change).await
     }
 
-    /// Dry-runs a change on a clone of the store. This yields a typed error, and keeps the command out of the log if the
-    /// cluster version is too low for it.
+    /// Tries a change on a clone of the store, to get a typed error before committing it. This also
+    /// keeps a command that the cluster version does not support out of the log.
     fn try_change(&self, change: &HostChange) -> Result<(), HostRefusal> {
         let mut trial = self.applied().store.clone();
         trial.change_hosts(change)

@@ -6,7 +6,8 @@ use crate::access::{Author, Principal};
 use crate::consensus::V2Written;
 use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
-/// Maximum attempts to commit one write. It is retried when the access rules change before it is applied.
+/// Maximum number of attempts to commit one write. A write is retried if the access rules have
+/// changed between its authorization and its application.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// The result of an operation, with the store index, Raft position and cluster clock needed to build the response.
@@ -42,9 +43,9 @@ impl Service {
 
     /// Commits a write or a transaction, and redacts the result for the caller.
     ///
-    /// The log entry carries a hash of the access rules that authorized it. The entry has no effect
-    /// if, before it is applied, the rules change or the change history starts tracking its key.
-    /// The command is then authorized and proposed again.
+    /// The log entry carries a hash of the access rules that authorized it. Before the entry is
+    /// applied, the rules may change, or the history may start tracking its key. The entry then has
+    /// no effect, and the command is authorized and proposed again.
     ///
     /// `author` is called only for keys that the history tracks.
     pub(crate) async fn write(
@@ -66,9 +67,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // Return `RulesChanged` instead of a denial if the access rules changed since the
-                // last attempt, so that the client retries. The client's credentials may have been
-                // ignored, if the earlier rules required no login.
+                // If the access rules changed since the last attempt, return `RulesChanged` instead
+                // of a denial, so that the client retries. The denial could be wrong: if the
+                // earlier rules required no login, this request's credentials may have been
+                // ignored.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

@@ -8,15 +8,16 @@ use std::time::Duration;
 use super::{Service, unix_time};
 use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
 
-/// The minimum interval between the log entries in which a member records key usage.
+/// The minimum interval between the log entries in which a member records when hosts last used
+/// their TLS keys.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The resolution of recorded last-use times, in seconds. Periods are aligned to the wall clock, so that one log entry
-/// updates all connected keys.
+/// The resolution of recorded last-use times, in seconds. Periods are aligned to the wall clock, so
+/// that a single log entry can update the TLS keys of all connected hosts.
 const CLIENT_PERIOD: u64 = 60;
 const WORKER_PERIOD: u64 = 3600;
 
-/// The last use of each enrolled key that has connected to this member.
+/// The time at which each enrolled host last used its TLS key at this member.
 #[derive(Default)]
 pub(super) struct Uses(Mutex<BTreeMap<KeyId, Use>>);
 
@@ -35,7 +36,8 @@ impl Uses {
         used.connections.clone()
     }
 
-    /// Returns the host keys whose replicated last-use time is out of date. Stops tracking keys that belong to no host.
+    /// Returns the hosts' TLS keys whose last-use time in the store is out of date. Also stops
+    /// tracking keys that belong to no host.
     fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
         let mut unrecorded = Vec::new();
         self.lock().retain(|key, used| {
@@ -45,7 +47,8 @@ impl Uses {
             }
 
             let Some(host) = hosts.find_holder(*key) else {
-                // Keep an unknown key that is in use now, because it may have been enrolled after `hosts` was read.
+                // Keep tracking an unknown host key while it is in use, because its host may have
+                // enrolled after `hosts` was read.
                 return used.time >= now;
             };
 
@@ -73,12 +76,14 @@ impl Uses {
 }
 
 impl Service {
-    /// Marks a host key as in use until the returned guard is dropped.
+    /// Marks a host's TLS key as in use until the returned guard is dropped. Returns `None` if
+    /// managed TLS is off.
     pub(crate) fn begin_use(&self, key: KeyId) -> Option<Arc<()>> {
         Some(self.registrar().ok()?.uses.open(key, unix_time()))
     }
 
-    /// Returns when a host's key was last used, including uses at this member that are not yet replicated.
+    /// Returns when a host last used its TLS key. Includes uses at this member that are not yet
+    /// replicated.
     pub(crate) fn find_last_use(&self, host: &Host) -> Option<u64> {
         let key = &host.enrolment.identity.key;
         let local_use = self
@@ -88,7 +93,8 @@ impl Service {
         local_use.max(host.details.last_used)
     }
 
-    /// Periodically replicates the key uses that this member has seen. Returns immediately without managed TLS.
+    /// Periodically writes to the Raft log when hosts last used their TLS keys at this member.
+    /// Returns immediately if managed TLS is off.
     pub(crate) async fn record_uses(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             tokio::time::sleep(INTERVAL).await;
@@ -96,7 +102,8 @@ impl Service {
             let now = unix_time();
             let uses = registrar.uses.collect_unrecorded(&self.hosts(), now);
             if !uses.is_empty() && self.has_key_details() {
-                // Ignore a failure, because the next round collects the same uses again.
+                // Ignore a failure, because the next iteration retries all usage times that are
+                // still unrecorded.
                 let _ = self.change_hosts(&HostChange::RecordUse(uses)).await;
             }
         }

@@ -73,7 +73,7 @@ use crate::store::{self, ClusterTime, WallTime};
 /// How long the Raft driver thread may take to respond before the member counts as stalled.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The client operations of one member.
+/// The operations that a member offers to clients, independent of the protocol that carries them.
 pub(crate) struct Service {
     handle: Handle,
     pub(crate) limits: V3Limits,
@@ -95,13 +95,12 @@ pub(crate) struct Service {
 pub(crate) enum ServiceError {
     #[error("permission denied")]
     Denied,
-    /// The store refused the operation.
     #[error(transparent)]
     Store(#[from] store::Error),
     /// The request was applied before, and its response is no longer kept.
     #[error(transparent)]
     Duplicate(store::Error),
-    /// A change of users or roles is not possible.
+    /// A change of users or roles was refused, for example because the user does not exist.
     #[error("{0}")]
     Access(access::Refusal),
     /// The cluster did not confirm the operation.
@@ -118,9 +117,9 @@ impl From<Refused> for ServiceError {
 /// A reading of the cluster's clock, for converting deadlines to TTLs and dates.
 #[derive(Clone, Copy)]
 pub(crate) struct Clock {
-    /// The current cluster time.
     pub(crate) now: ClusterTime,
-    /// The wall-clock time at cluster time zero.
+    /// The wall-clock time at which the cluster's clock read zero. Adding a cluster time to it
+    /// gives a wall-clock time.
     pub(crate) zero: WallTime,
 }
 
@@ -129,7 +128,8 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // Use the local wall clock, because a migrated store has none until the leader has seen a TTL.
+            // Derive the offset from this host's wall clock, because a migrated store records no
+            // offset until the leader has seen a key with a TTL.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }
@@ -184,7 +184,6 @@ impl Service {
         self.applied().store.access().clone()
     }
 
-    /// Reads the cluster's clock.
     pub(crate) fn clock(&self) -> Clock {
         Clock::read(&self.applied())
     }
@@ -213,13 +212,11 @@ impl Service {
         self.handle.pending_writes()
     }
 
-    /// Returns the number of open watches.
     pub(crate) fn open_watches(&self) -> u64 {
         self.watches.load(Ordering::Relaxed)
     }
 }
 
-/// Returns the Unix time in seconds.
 pub(crate) fn unix_time() -> u64 {
     wall_clock().as_nanos() / 1_000_000_000
 }

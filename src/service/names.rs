@@ -1,4 +1,5 @@
-//! Keeps host names unique: decides who may enrol under a name, and fences off cloned daemons that share a name in a rollout.
+//! Keeps host names unique. Decides who may enrol under a name, and stops a cloned host from using
+//! the rollout turn of another host with the same name.
 
 use std::time::Duration;
 
@@ -11,10 +12,10 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest silence required of the daemon that holds a turn, before another daemon with the
-/// same name may make a request that takes no service down.
+/// A cap on how long a daemon that holds a turn must be silent before another daemon with the same
+/// host name may act. The cap applies only to requests that take no service down.
 ///
-/// Without this cap, one long-delayed request from the old process would make a restarted daemon
+/// Without the cap, one long-delayed request from the old process would make a restarted daemon
 /// look like a clone indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
@@ -24,13 +25,12 @@ const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 /// The host that a request comes from.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
-    /// The daemon process that sent the request. It is `None` for clients and for oxetcd 0.2.0. It is also `None` for
-    /// members, because they cannot have clones.
+    /// The daemon process that sent the request, used to tell apart hosts that were cloned from one
+    /// disk. `None` for clients, for oxetcd 0.2.0, and for members, which cannot have clones.
     pub(crate) instance: Option<Instance>,
 }
 
 impl Service {
-    /// Returns whether a member has this name.
     pub(crate) fn is_member_name(&self, name: &str) -> bool {
         self.applied().store.has_member_named(name)
     }
@@ -108,20 +108,22 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Require only the minimum silence of the holder, because an unfinished change on the
-        // sender's disk shows that the sender's machine held the turn.
+        // The sender has an unfinished change on disk, which shows that its machine held the turn.
+        // So wait only the minimum time before treating the daemon that holds the turn as gone.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
 
-    // Make a known clone wait even if the holder is gone, because the holder's command may have outlived its daemon.
+    // If the sender is known to share its name with another host, make it wait even if the daemon
+    // that holds the turn is gone. The hook's command may still be running on that daemon's host.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // If the host has clones, accept only a step from the hook that held the turn. The silent holder may be a different
-    // machine with the same name.
+    // If several machines may share this host name, accept only a request that continues or ends a
+    // change in progress. Any other request may come from a clone of the machine that holds the
+    // turn.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
@@ -131,10 +133,11 @@ pub(super) async fn fence_copies(
     Ok(None)
 }
 
-/// Returns the verdict that makes a hook repeat its step later.
+/// Returns the verdict that makes a hook repeat its request later, because another daemon with the
+/// same host name may hold the turn.
 fn wait_for_namesake(name: &str, step: &RolloutStep) -> Verdict {
-    // Respond with `Wait` only to `Ask`, because hooks expect it nowhere else. For other steps,
-    // `Outdated` makes the hook retry after a pause.
+    // Return `Wait` only for `Ask`, because a hook does not expect `Wait` after any other step. For
+    // the other steps, return `Outdated`, which makes the hook retry after a pause.
     if matches!(step, RolloutStep::Ask { .. }) {
         Verdict::Wait(Obstacle::Busy {
             host: name.to_owned(),
@@ -145,7 +148,8 @@ fn wait_for_namesake(name: &str, step: &RolloutStep) -> Verdict {
     }
 }
 
-/// Returns whether a step continues a change that its hook has begun, or reports the result of such a change.
+/// Returns whether a hook's rollout request continues a change that the hook has already begun, or
+/// reports the result of that change.
 fn comes_from_turn(request: &Request) -> bool {
     match request.step {
         RolloutStep::Ask { condition, .. } => condition == Condition::Unfinished,
@@ -155,8 +159,9 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this uptime was already running when the turn was granted to `name`. The grant time is
-/// replicated, so unlike the reports it survives a restart of all members.
+/// Returns whether a daemon with this uptime was already running when the host `name` got its turn.
+/// Uses the replicated start time of the turn, because host reports are lost when all members
+/// restart.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {

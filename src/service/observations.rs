@@ -28,7 +28,8 @@ pub(super) struct ObservedFleet {
     store: Store,
 }
 
-/// Builds the coordinator's observations from the reports at this member, without contacting other members.
+/// Summarizes the hosts' services and hooks for the rollout coordinator. Uses only the host reports
+/// that this member already has.
 pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
     let mut hosts = BTreeMap::new();
     let mut failing_followers = Vec::new();
@@ -122,7 +123,8 @@ impl ObservedFleet {
             return None;
         }
 
-        // Try each spelling that exists in the store, because normalization drops the keyspace and the leading slash.
+        // `key` is normalized, so its keyspace and leading slash are unknown. Try each possible
+        // original that exists in the store.
         let absolute = format!("/{key}");
         let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
         let follower = spellings
@@ -179,7 +181,8 @@ fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<Ob
     select_announcers(items.iter().filter(may_write))
 }
 
-/// Selects the best-ranked announcer for each key. A key has two announcers while one replaces the other.
+/// Selects one announcer per key, preferring a running one and then the healthiest. A key has two
+/// announcers while one replaces the other.
 fn select_announcers<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<ObservedService> {
     let mut items = Vec::from_iter(items);
     items.sort_by_key(|item| rank(item));
@@ -207,8 +210,9 @@ fn rank(item: &Item) -> (bool, u8) {
     (is_ending, order)
 }
 
-/// Converts an announcer's report to an observation. Returns `None` if directory listings cannot show its key, because
-/// the service would always appear to be down.
+/// Converts an announcer's report to the coordinator's view of the service. Returns `None` for a
+/// key that directory listings omit, such as a hidden v2 key, because the service would always
+/// appear to be down.
 fn to_service(item: &Item) -> Option<ObservedService> {
     let key = to_service_keys(&[&[item.key_or_name().to_owned()]]).pop()?;
     let (_, name) = key.rsplit_once('/')?;

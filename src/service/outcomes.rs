@@ -23,7 +23,7 @@ use crate::store::Store;
 /// The first release (major, minor) whose host reports include the progress of state hooks.
 const FIRST_VERSION_WITH_PROGRESS: [u32; 2] = [0, 4];
 
-/// The inputs needed to answer one progress query.
+/// The data needed to tell a client how far hooks have got in applying their keys.
 struct Survey<'a> {
     store: &'a Store,
     state: &'a FleetState,
@@ -228,8 +228,9 @@ impl Survey<'_> {
         scopes
     }
 
-    /// Lists the selected hooks whose progress is unknown: they run on releases before 0.4 and take part in no rollout. Their
-    /// reports do not even say whether they are state hooks.
+    /// Lists the selected hooks whose progress is unknown, because their host runs a release older
+    /// than 0.4.0 and they take part in no rollout. Those releases do not even report whether a
+    /// hook is a state hook.
     fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
         let mut unchecked = Vec::new();
 
@@ -317,8 +318,8 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes each result that only says that a host has loaded a hook's definition, if the result of
-/// running that hook is listed too.
+/// Removes the result of loading a hook's definition if the list also has the result of running
+/// that hook on the same host.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

@@ -1,7 +1,9 @@
-//! Keeps the command output of failed rollout steps out of the Raft log, and shows it to authorized callers.
+//! Keeps the command output of failed rollout steps out of the Raft log, and shows it to authorized
+//! callers.
 //!
-//! A hook sends its output with the step, so that the output is available as soon as the rollout halts. The host's report
-//! has a copy, which survives a restart of the members. A hook without `rollout` has only that copy.
+//! A hook sends the output when it reports the failed step, so the output is available as soon as
+//! the rollout halts. The host's status report also contains the output, which therefore survives a
+//! restart of the members. A hook without `rollout` uses only the status report.
 
 use futures_util::future::join_all;
 
@@ -16,7 +18,8 @@ use crate::store::Store;
 const JOURNAL_WITHHELD: &str =
     "-- without access control, the journal is shown only with `show-output: readers` --";
 
-/// Removes the command output from a step request. A failed step's output is kept in this member's memory.
+/// Removes the command output from a hook's rollout request. If the request reports a failure,
+/// keeps the output in this member's memory.
 pub(super) fn divert_output(
     store: &Store,
     caller: &Principal,
@@ -47,7 +50,8 @@ pub(super) fn divert_output(
 }
 
 impl Service {
-    /// Adds the failed step's output to each halt in `overview`, which must already be redacted for the caller.
+    /// Adds the output of the failed hook step to each halt in `overview`. Before the call, remove
+    /// from `overview` whatever `caller` may not see.
     pub(crate) async fn add_outputs(
         &self,
         caller: &Principal,
@@ -66,7 +70,8 @@ impl Service {
         join_all(additions).await;
     }
 
-    /// Lists the last failure of each hook of a host, if the caller may read one of the hook's keys.
+    /// Lists the last failure of each hook on `host`. Omits a hook if the caller may read none of
+    /// its keys.
     pub(crate) fn list_failures(
         &self,
         caller: &Principal,
@@ -121,8 +126,8 @@ async fn add_output(
         return;
     }
 
-    // Withhold the output if the halt's state digest was redacted, which means that the caller cannot read all of the hook's
-    // keys.
+    // Withhold the command's output from a caller who may not read all of the hook's keys. For that
+    // caller, `halt.state` has already been cleared.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -147,7 +152,8 @@ async fn add_output(
 
 /// Returns the step's output followed by the journal excerpt, or `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // Without access control, show the journal only if the hook opts in, because every caller then counts as root.
+    // Without access control, every caller counts as root. In that case, show the journal only if
+    // the hook sets `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -162,7 +168,7 @@ fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
     }
 }
 
-/// Looks up the output of a halt's failed step in the failing host's report.
+/// Returns the output of the failed step that caused `halt`, from the failed host's status report.
 fn find_reported(
     store: &Store,
     reports: &Reports,
@@ -179,9 +185,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // Show the output only to root if the failure came from an unauthenticated sender. A local user
-    // could have forged that request with fewer keys than the hook watches, to pass the permission
-    // check for the output.
+    // If an unauthenticated sender reported the failure, show the output only to root. Other
+    // callers must be allowed to read all of the hook's keys, and a local user could pass that
+    // check by forging a report that lists fewer keys.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

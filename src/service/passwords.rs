@@ -35,7 +35,8 @@ pub(crate) struct Busy;
 /// A password hasher and verifier, with a concurrency limit and a cache.
 pub(crate) struct Passwords {
     permits: Arc<Semaphore>,
-    /// One permit per address, so one client cannot starve others.
+    /// One single-permit semaphore per client IP address, so that one client cannot use up all of
+    /// `permits`.
     permits_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
     /// The verifications in progress.
     running: Mutex<HashMap<Login, Weak<Verification>>>,
@@ -85,7 +86,8 @@ impl Passwords {
             hash.map(|hash| hash.to_string())
         };
 
-        // Map a hashing error to `Busy` too, because with the default parameters only a password above 4 GiB causes one.
+        // Report a hashing error as `Busy` too. It needs no error of its own, because only a
+        // password above 4 GiB can cause it with the default parameters.
         self.run_limited(None, hash).await?.map_err(|_| Busy)
     }
 
@@ -189,7 +191,8 @@ impl Passwords {
             return false;
         };
 
-        // Extend the entry's lifetime, so that active clients do not queue behind clients that are guessing passwords.
+        // Extend the cache entry's lifetime, so that an active client needs no new hash
+        // computation. That computation could queue behind clients that are guessing passwords.
         verified.used = Instant::now();
         true
     }
@@ -199,7 +202,8 @@ impl Passwords {
         self.keys.each_ref().map(|key| key.hash_one(password))
     }
 
-    /// Runs `work` on a blocking thread, after acquiring the per-address permit and a global permit.
+    /// Runs `work` on a blocking thread. Waits first if needed, so that at most one job runs per
+    /// client address, and at most `HASHES_MAX` run in total.
     async fn run_limited<T: Send + 'static>(
         &self,
         address: Option<IpAddr>,

@@ -20,7 +20,8 @@ struct Lock {
 }
 
 impl Service {
-    /// Lists the reboot lock's holders from the local store. `view` supplies host names for holders that use locksmith.
+    /// Lists the reboot lock's holders from the local store. `view` supplies the host names of
+    /// holders that use locksmith (CoreOS's reboot manager), which records only a machine id.
     pub(crate) fn list_reboot_holders(&self, view: &View) -> Vec<RebootHolder> {
         let store = self.applied().store.clone();
         let holders = read_locks(&store).flat_map(|lock| lock.holders);
@@ -74,7 +75,8 @@ impl Service {
 }
 
 impl Lock {
-    /// Reads a group's lock. Returns `None` if it is missing or invalid; `etcdctl reboot` reports an invalid value.
+    /// Reads the reboot lock of `group`, or the default lock for `None`. Returns `None` if the lock
+    /// is missing or invalid. Reporting an invalid lock is left to `etcdctl reboot`.
     fn read(store: &Store, group: Option<String>) -> Option<Self> {
         let branch = group
             .as_ref()
@@ -109,7 +111,9 @@ impl Lock {
             ttl: None,
         }];
 
-        // Require the path to end in the machine id, because any writer of the lock could craft an id that names another key.
+        // Also delete the holder's note, a key named after its machine id. Check that the parsed
+        // path still ends in that id, because anyone who can write the lock could craft an id that
+        // points to another key.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
         let note = note.filter(|path| path.name() == holder.machine_id);
         if let Some(path) = note
@@ -139,7 +143,9 @@ pub(super) fn holds_reboot_lock(store: &Store, host: &str) -> bool {
     holders.any(|holder| holder.host.as_deref() == Some(host))
 }
 
-/// Reads every group's lock. The default group comes last, because releasing it also deletes the holder's host name.
+/// Reads the reboot lock of every locksmith group. The default group comes last, because locks are
+/// released in this order. Releasing the default group's lock deletes the record of the holder's
+/// host name.
 fn read_locks(store: &Store) -> impl Iterator<Item = Lock> {
     let directory = store.peek(&format!("{DIRECTORY}/groups"));
     let groups = directory.map(|found| found.with_hidden(true).listing(false, store.clock()).nodes);

@@ -3,7 +3,6 @@
 use crate::consensus::Refused;
 use crate::fleet::rollout::Refusal;
 
-/// The failure of an operation on the rollout and drain records.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("permission denied")]

@@ -1,5 +1,7 @@
-//! Reads and changes the replicated records of rollouts and drains. An operator needs `Need::ChangeCluster` for
-//! [`Service::change_records`]; the request handler checks that when it identifies the caller.
+//! Reads and changes the replicated records of rollouts and drains.
+//!
+//! [`Service::change_records`] relies on the request handler to check that the operator has the
+//! permission `Need::ChangeCluster`.
 
 use std::time::Duration;
 
@@ -60,7 +62,7 @@ impl Service {
         ))
     }
 
-    /// Returns a host's records, using a linearizable read.
+    /// Returns a host's drains and rollout turns, using a linearizable read.
     pub(crate) async fn read_own_records(&self, host: &str) -> Result<OwnRecords, RecordError> {
         let store = self.read_latest().await?;
         Ok(OwnRecords {
@@ -86,8 +88,9 @@ impl Service {
         Ok(host_drains)
     }
 
-    /// Waits for a read barrier if this member's records are older than revision `after`. Otherwise
-    /// returns at once, even without a quorum. Call this before [`Service::wait_for_drains`].
+    /// Catches up with the leader if this member's rollout and drain records are older than
+    /// revision `after`. If they are not, returns at once, even without a quorum. Call this before
+    /// [`Service::wait_for_drains`].
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
             self.barrier().await?;
@@ -95,15 +98,17 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Waits until any drain changes after revision `after`, and returns the host's records. Also returns after `limit`, or
-    /// if this member has no leader and could miss a change.
+    /// Waits until any drain changes after revision `after`, and returns the records of `host`. The
+    /// wait ends after `limit` at the latest. It also ends if this member has no leader, because
+    /// the member could then miss a change.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,
         after: u64,
         limit: Duration,
     ) -> OwnRecords {
-        // Also end the wait if `after` exceeds the current revision, which means that a restore has reset the revision.
+        // Also end the wait if `after` exceeds the current revision. This happens when a restore
+        // from a backup has reset the revision.
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
@@ -113,7 +118,9 @@ impl Service {
 
         if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
-                // Let only the oldest waiter poll, because any change that ends a later wait also ends the oldest wait.
+                // Take a lock, so that only the oldest waiting request polls. The others miss
+                // nothing: a change that ends their wait also ends the oldest request's wait, which
+                // frees the lock.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
                 while !has_ended() {
@@ -230,8 +237,9 @@ impl Service {
         Ok(response)
     }
 
-    /// Adds the queue status of a hook or reboot to `response`. Includes the last good state only if `reads_all` says that the
-    /// caller may read all of the hook's keys.
+    /// Adds the queue status of a hook or reboot to `response`. During a halt, the status includes
+    /// the last good version of the keys, but only if the caller may read all of the hook's keys
+    /// (`reads_all`).
     pub(super) fn add_queue_status(
         &self,
         response: &mut Response,
@@ -245,7 +253,8 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .news(host, group);
 
-        // Take the queue position from the verdict, so that the host's next watch reports any change since that verdict.
+        // Use the queue position from the verdict, even if the queue has moved since. The host's
+        // next watch then sees the difference and reports it.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
@@ -327,7 +336,9 @@ impl Service {
         self.applied().store.records().revision()
     }
 
-    /// Commits a change to the rollout and drain records. Call it after a read barrier. A no-op is not written to the log.
+    /// Commits a change to the rollout and drain records. A change without effect is not written to
+    /// the log. The caller must first wait for a read barrier, so that this member's records are
+    /// current.
     pub(crate) async fn change_records(&self, change: &Change) -> Result<Response, RecordError> {
         Ok(self.commit_change(change).await?.response)
     }
@@ -340,8 +351,9 @@ impl Service {
             .await
     }
 
-    /// Commits a change directly to the log, as clusters without a coordinator do. Returns `None` if the cluster has a
-    /// coordinator, or gains one during the write.
+    /// Commits a change directly to the log, as clusters below version 6 do. Returns `None` if the
+    /// cluster is at version 6 or later, or gets there during the write. The change must then go
+    /// through the coordinator.
     async fn commit_legacy_change(
         &self,
         change: &Change,
@@ -375,7 +387,8 @@ impl Service {
         }))
     }
 
-    /// Returns a snapshot of the store after a read barrier. Fails if the cluster version does not support rollout records.
+    /// Returns a copy of the store that includes all writes committed before this call. Fails if
+    /// the cluster version does not support rollout records.
     pub(super) async fn read_latest(&self) -> Result<Store, RecordError> {
         self.barrier().await?;
         let store = self.applied().store.clone();
@@ -392,7 +405,8 @@ pub(super) fn to_origin(store: &Store, caller: &Principal, services: &[String]) 
     }
 }
 
-/// Normalizes a hook's key lists for the log. Removes the hook's services and returns them.
+/// Normalizes a hook's key lists before they are written to the Raft log. Also takes `services` out
+/// of `hook`, and returns it.
 fn normalize(hook: &mut HookFacts, group: &Group) -> Vec<String> {
     hook.keys.retain(|key| *key != group.key);
     hook.keys.sort();

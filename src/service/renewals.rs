@@ -53,7 +53,8 @@ impl Service {
             let encoded = codec::encode_key_renewals(&command);
             let written = self.handle.write_encoded(encoded).await?;
 
-            // Report no key as renewed if the entry failed, which happens only if the access rules changed meanwhile.
+            // If the write failed, report that no key was renewed. It fails only if the access
+            // rules changed after the renewals were authorized.
             if let Ok(Outcome::Transaction(outcome)) = &written.result {
                 let results = command.renewals.iter().zip(&outcome.results);
                 for (position, (renewal, event)) in positions.into_iter().zip(results) {

@@ -1,5 +1,8 @@
-//! Detects when a host is back in service after a drain or reboot. The leader infers this from the reports and the reboot
-//! lock, so the host needs no agent. From cluster version 6 on, the coordinator does this instead.
+//! Detects when a host is back in service after a drain or reboot, below cluster version 6. Later
+//! versions leave this to the rollout coordinator.
+//!
+//! The leader infers the return from the host reports and the reboot lock, so no program on the
+//! host has to signal it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +17,14 @@ use crate::membership::reports::Reports;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long to wait for a host's services once it no longer holds the reboot lock, as after a cancelled or released reboot.
+/// The maximum wait for a host's services to come back once the host no longer holds the reboot
+/// lock. This applies, for example, if the reboot was cancelled or an operator released the lock.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
-    /// Records the services of drained hosts, and marks hosts as back in service, while this member is the leader. Returns
-    /// once the cluster reaches version 6.
+    /// Tracks drained hosts while this member is the leader: records their services, and marks the
+    /// hosts as back in service when they return. Ends at cluster version 6, where the coordinator
+    /// does this work.
     pub(crate) async fn follow_returns(self: Arc<Self>, reports: Arc<Reports>) {
         let mut unlocked = BTreeMap::new();
         while !self.applied().store.has_coordinator() {

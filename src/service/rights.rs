@@ -22,12 +22,12 @@ pub(crate) enum Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Redaction {
     None,
-    /// The node as it was before the write.
+    /// Hide the node as it was before the write.
     Previous,
-    /// Both the previous node and the current value. A TTL refresh keeps the value, so its result
-    /// would reveal a value that the caller did not write.
+    /// Both the previous node and the current value. Used for a TTL refresh, whose result would
+    /// reveal an existing value that the caller may not read.
     Value,
-    /// In a transaction, the previous nodes that the caller may not read.
+    /// For a transaction, the previous state of each node that the caller may not read.
     Unreadable,
 }
 
@@ -39,7 +39,8 @@ pub(super) fn may_read(store: &Store, caller: &Principal, path: &Path, scope: Sc
             || scope == Scope::Directory && may_use_directory(store, subject, Need::Read, path))
 }
 
-/// Authorizes a write. Returns the check to repeat at apply time and the redaction of the result; `None` if denied.
+/// Authorizes a write, and returns `None` if it is denied. Otherwise returns the check to repeat
+/// when the write is applied, and which parts of the result to hide from the caller.
 pub(super) fn authorize_write(
     store: &Store,
     caller: &Principal,
@@ -80,7 +81,8 @@ pub(super) fn authorize_write(
         return None;
     };
 
-    // Ignore directory permissions here, because the key may hold a value by the time the command is applied.
+    // Require read permission for the key itself, not just for the keys below it. Even if the key
+    // is a directory now, it may hold a value by the time the command is applied.
     let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {
@@ -123,11 +125,13 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a single-key command needs, and a precondition for applying it: the kind of node that must
-/// not exist at the key.
+/// Returns the permission that a single-key command needs. Also returns the kind of node for which
+/// that permission is not enough, and which therefore must not be at the key when the command is
+/// applied.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
-        // Require write access to the subtree for a directory's TTL, because its expiry deletes everything below it.
+        // To set a TTL on a directory, require write access to its whole subtree, because the
+        // expiry deletes everything below it.
         Command::Update { ttl: Some(_), .. } | Command::Refresh { ttl: Some(_), .. } => {
             if is_directory {
                 (Need::WriteBelow, Absent::Nothing)
@@ -218,7 +222,8 @@ impl Redaction {
     }
 }
 
-/// Returns whether `caller` has the same identity and read permissions under both rules.
+/// Returns whether `caller` keeps its identity and read permissions when the access rules change
+/// from `before` to `after`.
 pub(super) fn reads_the_same(caller: &Principal, before: &Rules, after: &Rules) -> bool {
     before.enabled == after.enabled
         && !after.is_outdated(caller)

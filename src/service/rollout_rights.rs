@@ -1,4 +1,5 @@
-//! The permissions for rollouts and drains, and the redaction of their listing.
+//! Checks a caller's permissions for rollouts and drains, and hides what the caller may not read
+//! when they are listed.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts visible to the caller. A rollout is visible if the caller may read one of its keys, or if it overlaps
-/// an entry of `prefixes` that the caller may read.
+/// Lists the rollouts that have a key that the caller may read. Also lists the rollouts that
+/// overlap one of `prefixes`, if the caller may read that prefix.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -49,7 +50,8 @@ pub(super) fn list_visible(
                 .collect(),
         );
 
-        // Withhold the command output that 0.3.0 stored in the records, because only root may read it.
+        // Remove the failed command's output, because only root may read it. Release 0.3.0 stored
+        // that output in the halt's record.
         for rollout in &mut overview.rollouts {
             for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
                 halt.is_output_withheld = halt.output.take().is_some();
@@ -65,8 +67,9 @@ pub(super) fn list_visible(
     overview
 }
 
-/// Masks the service instance keys in `texts` that the caller may not read. Only the last segment is masked, because it can
-/// be an address. Service and host names are not secret from those who can see the rollout.
+/// Masks each service instance key in `texts` that the caller may not read. Only the key's last
+/// segment is masked, which may be a network address. Service and host names stay visible to anyone
+/// who can see the rollout.
 pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
 
@@ -203,7 +206,8 @@ pub(super) fn may_use_key(
     }
 }
 
-/// Returns whether the caller may write the first key of a rollout, or all keys below it.
+/// Returns whether the caller may pause a rollout. This requires write access to the key that
+/// identifies the rollout, or to all keys below that key.
 pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> bool {
     let may_write = |key: &str| may_use_key(store, caller, Permission::Write, group.api, key);
     let below = format!("{}/", group.key.trim_end_matches('/'));
@@ -223,16 +227,16 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // Trust a member's report, because only the member itself can have stored it. Keep trusting it after the member's
-    // removal, so that the host can be detected as silent.
+    // Trust a member's report, because no other host can have stored it. Keep trusting the report
+    // after the member's removal, so that the cluster still notices when that host stops reporting.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
         // Reject a report that is marked as unauthenticated, because it was sent before the host
-        // enrolled. Accept a report without a mark (`None`): older members omit the mark, but they
-        // too authenticate every report under an enrolled name.
+        // enrolled. Accept a report whose `is_proven` is `None`. Members of older releases omit
+        // that field, but they still authenticate every report that uses an enrolled host's name.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());
@@ -257,8 +261,9 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a missing permission may have hidden keys from a host. Otherwise the host's incomplete view would be mistaken
-/// for newer values, and would wrongly resume a halted rollout.
+/// Fails if a missing permission may have hidden keys from a host. Without this check, the host's
+/// incomplete set of keys would look like a newer version, and would wrongly resume a halted
+/// rollout.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));

@@ -17,10 +17,12 @@ use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::rollout::StepTrust;
 use crate::store::{Path, Store};
 
-/// The maximum total size of the template keys in one rollout step, in bytes.
+/// The maximum total length, in bytes, of the template key names that a hook lists in one rollout
+/// request.
 const STEP_BYTES_MAX: usize = 4096;
 
-/// Truncates a list of template keys to `STEP_BYTES_MAX`. Refusing the step instead would stop hooks with many templates.
+/// Truncates a list of template keys to `STEP_BYTES_MAX`. A longer list is not refused, because a
+/// hook with many templates could then not take part in its rollout.
 pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
     let mut bytes = 0;
     labels.retain(|label| {
@@ -30,8 +32,11 @@ pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
 }
 
 impl Service {
-    /// Lists the template keys that the caller may read, each with one hook and host that use it. With access control, only
-    /// uses reported by authenticated hosts or root count, because a false claim could block `etcdctl apply`.
+    /// Lists the keys that store templates and that the caller may read. Each comes with one hook
+    /// and host that use it.
+    ///
+    /// With access control, only reports from authenticated hosts or root count, because a forged
+    /// report could block `etcdctl apply`.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,
@@ -84,7 +89,8 @@ impl Service {
         uses.collect()
     }
 
-    /// Returns the hooks on trusted hosts that render templates. The caller must be able to read at least one of a hook's keys.
+    /// Lists the hooks that render templates, as reported by trusted hosts. Omits a hook if
+    /// `caller` may read none of its keys.
     pub(crate) fn list_rendering_hooks(
         &self,
         caller: &Principal,
@@ -140,7 +146,8 @@ fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
     keys.any(|key| may_follow(store, caller, inputs.api, key))
 }
 
-/// Removes the warnings that may name a key which the caller could not list.
+/// Removes the warnings that mention a watched key, unless the caller may read everything that the
+/// hook watches there. Such warnings could reveal key names.
 fn hide_unreadable_names(
     store: &Store,
     caller: &Principal,

@@ -14,18 +14,21 @@ use crate::store::FleetQueue;
 /// The minimum interval between queue evaluations. Their cost grows with the number of hosts, so bursts are batched.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
-/// The interval at which the queue is re-evaluated without a trigger. Service announcements affect the queue, but do not
-/// change the revision of the rollout records.
+/// The interval at which the queue is re-evaluated even if the rollout records are unchanged. This
+/// is needed because service announcements affect the queue without changing those records.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long to wait before telling blocked hosts that another host is ahead of them. That host normally starts its turn
 /// within this time, so the delay avoids waking every waiter at each turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a long poll checks whether its hook should resend its last rollout step.
+/// The interval at which a hook's long poll checks for a lost leader, or for changed rollout
+/// records, access rules or cluster version. Any of these makes the hook resend its last rollout
+/// request.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The open long polls for a turn. Each belongs to an HTTP request, so the listener's limits bound their number.
+/// The long polls of hooks that are waiting for rollout updates. Their number needs no limit here,
+/// because each belongs to an HTTP request, and the listener limits those.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -35,7 +38,8 @@ pub(super) struct TurnWatchers {
 struct TurnWatcher {
     host: String,
     watch: TurnWatch,
-    /// The waiter that is ahead of this watcher in the queue, and when it was first seen there.
+    /// The earlier request in the queue that this host must yield to, and the time since which it
+    /// has had to yield.
     preceded: Option<(Obstacle, Instant)>,
     response: Option<oneshot::Sender<QueueStatus>>,
 }
@@ -45,8 +49,9 @@ impl TurnWatchers {
         let (response, news) = oneshot::channel();
         let mut watchers = self.lock();
 
-        // Reuse the timed-out watch for a repeated request. Otherwise each poll by an idle hook would trigger an evaluation
-        // of every watch.
+        // If this request repeats a long poll that has timed out, reuse that poll's entry. Adding a
+        // new entry triggers an evaluation of every watch, which idle hooks would then cause with
+        // each poll.
         let lapsed = watchers
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
@@ -70,8 +75,9 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether a new request repeats this watch after it timed out. Such a watch has missed no update, because any
-    /// evaluation since then would have removed it.
+    /// Returns whether this watcher has timed out, and `watch` repeats its request. The watcher can
+    /// then be reused. It cannot have missed an update, because each update removes the timed-out
+    /// watchers.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -110,10 +116,10 @@ impl TurnWatcher {
 
 impl Service {
     /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns the
-    /// new status. Returns `watch.known` after `limit`.
+    /// new status. If `limit` elapses first, returns `watch.known`.
     ///
-    /// Also returns `watch.known` early if the hook's last rollout request might now get a
-    /// different response. Idle hooks therefore need not poll.
+    /// Also returns `watch.known` early if repeating the hook's last rollout request might now get
+    /// a different response. This saves idle hooks from polling.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -148,7 +154,8 @@ impl Service {
         }
     }
 
-    /// Re-evaluates the turn watches whenever a watch is added or the records change. Never returns.
+    /// Responds to the long polls of hosts that wait for a turn. Checks them again whenever a poll
+    /// is added or the rollout and drain records change. Never returns.
     pub(crate) async fn serve_turn_watches(self: Arc<Self>) {
         let mut records = self.handle.watch_records();
         loop {
@@ -157,7 +164,8 @@ impl Service {
             sleep(EVALUATION_PAUSE).await;
 
             tokio::select! {
-                // Consume a pending notification first, because it would otherwise trigger a redundant evaluation.
+                // Poll `added` first. If another branch won, a pending `added` notification would
+                // remain and cause a redundant pass of this loop.
                 biased;
                 () = self.turn_watchers.added.notified() => {}
                 Ok(()) = records.changed() => {}
@@ -166,7 +174,8 @@ impl Service {
         }
     }
 
-    /// Responds to the watches whose status has changed. Returns whether any watch may be waiting for a turn.
+    /// Responds to each watching host whose queue status has changed. Returns whether any of the
+    /// hosts may be waiting for a turn.
     fn update_turn_watchers(&self) -> bool {
         let mut watchers = self.turn_watchers.lock();
         watchers.retain(|watcher| {
@@ -179,7 +188,8 @@ impl Service {
             return false;
         }
 
-        // Read the store after taking the lock, so that it is at least as new as every watcher's known status.
+        // Read the store only after locking the watchers, so that no watcher has seen a newer state
+        // than this copy.
         let store = self.applied().store.clone();
         let announced = |directory: &str| store.list_announced(directory);
         let queue = store.records().to_queue(&announced);

@@ -27,7 +27,8 @@ pub(crate) struct WatchRequest {
 pub(crate) enum WatchStart {
     /// A single-event watch found its event in the history.
     Found(Arc<Event>),
-    /// The watch is open. For a single-event watch, no event matched up to the starting position.
+    /// The watch is waiting for events. A single-event watch gets here only if the history had no
+    /// matching event.
     Open(Watch),
     /// The caller's permissions changed while the watch was starting.
     Ended,
@@ -48,7 +49,8 @@ pub(crate) struct Watch {
 }
 
 impl Service {
-    /// Returns a counter of the v2 events on this member.
+    /// Returns the number of v2 events that this member has recorded. Unlike the store index, it
+    /// ignores TTL refreshes and can differ between members.
     pub(crate) fn event_counter(&self) -> u64 {
         self.applied().store.event_counter()
     }
@@ -120,7 +122,8 @@ impl Watch {
             return self.may_read_key();
         }
 
-        // Probe with a key that no permission would name, so that only a permission for the whole directory matches.
+        // Test read access to a made-up child key that no permission would name. Only a permission
+        // for the whole directory can match it.
         let directory = self.interest.path.text().trim_end_matches('/');
         self.may_read(&format!("{directory}/\u{10ffff}"))
     }
@@ -157,7 +160,8 @@ impl Watch {
                     }
                     Some(_) => continue,
                     None if self.stream => break,
-                    // Resubscribe, which is safe because a single-event watch has sent nothing yet.
+                    // The subscription has ended without an event for the caller, so subscribe
+                    // again. This is safe, because a single-event watch has sent nothing yet.
                     None => live.resume_at(),
                 },
             };
@@ -199,8 +203,9 @@ impl Watch {
                 return false;
             }
 
-            // Recheck the caller's host name, because permission paths may contain `${host}`. The name can appear during a
-            // watch, when the cluster version is raised.
+            // Recheck the caller's host name, because permission paths may contain `${host}`. A
+            // caller that had no host name when the watch began can gain one when the cluster
+            // version is raised.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

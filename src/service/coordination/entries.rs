@@ -28,9 +28,9 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // An entry is applied only if its required service keys are still announced. Drop the keys that
-    // the store cannot look up, or the entry would always fail. These are keys with invalid UTF-8,
-    // whose listed names differ from the stored bytes.
+    // Require only the service keys that the store can look up, because the log entry is refused if
+    // a required key is not found. The lookup always fails for a key with invalid UTF-8, whose
+    // listed name differs from the stored bytes.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -57,7 +57,8 @@ pub(super) fn to_entries(
     entries
 }
 
-/// Splits an update into updates at consecutive revisions. The `decisive` records come last.
+/// Splits `update` into parts that fit `bytes_max`, at consecutive revisions. The records named in
+/// `decisive` are placed last.
 fn split(
     mut update: RecordUpdate,
     decisive: &BTreeSet<String>,
@@ -67,7 +68,8 @@ fn split(
         .documents
         .sort_by_key(|(name, _)| decisive.contains(name));
 
-    // Fill the parts from the end, so that the decisive records stay together in the last part.
+    // Fill the parts from the end, so that the records named in `decisive`, which were sorted last,
+    // stay together in the last part.
     let mut parts = Vec::new();
     let mut bytes = 0;
     for position in (0..update.documents.len()).rev() {
@@ -90,7 +92,8 @@ fn split(
         .collect()
 }
 
-/// Lists the records that belong in a decision's last entry: the fleet, change and rollout records, and the records of `host`.
+/// Lists the records to commit last if an update is split over several log entries. These are the
+/// fleet, change and rollout records, and the records of `host`.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));

@@ -9,7 +9,7 @@ use crate::membership::reports::Reports;
 use crate::service::observations::observe_hooks;
 use crate::store::Store;
 
-/// The last result of [`observe_hooks`].
+/// A cache of the state hooks that [`observe_hooks`] last extracted from the hosts' status reports.
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,
@@ -18,15 +18,17 @@ pub(super) struct HookCache {
 }
 
 impl HookCache {
-    /// Returns the state hooks in the current reports.
+    /// Returns the state hooks that the hosts currently report, reusing cached results where
+    /// possible.
     pub(super) fn observe(
         &mut self,
         store: &Store,
         state: &FleetState,
         reports: &Reports,
     ) -> &HookReports {
-        // Bypass the cache while a key change is rolling out. Its outcome also depends on permissions, and comparing the
-        // reports would not detect a permission change.
+        // Bypass the cache while a key change is rolling out. The change's outcome also depends on
+        // permissions, and the cache does not notice when those change, because it compares only
+        // the hosts' reports.
         let has_open_change = store.last_key_change_id() > state.last_change
             || state.list_changes_in_progress().next().is_some();
         let is_steady =
@@ -40,8 +42,9 @@ impl HookCache {
         if !is_steady || !is_unchanged {
             self.hooks = observe_hooks(store, reports);
 
-            // Cache the result only if it marks the same hosts as silent as `heard` does. The reports were read twice, and a
-            // heartbeat may have arrived between the two reads.
+            // Cache the result only if `self.hooks` and `heard` agree on which hosts have stopped
+            // reporting. They come from separate reads of the reports, and a heartbeat may have
+            // arrived in between.
             let is_consistent = heard.iter().all(|host| {
                 let observed = self.hooks.hosts.get(&host.report.name);
                 observed.is_some_and(|observed| observed.is_silent == host.is_silent())
@@ -53,7 +56,8 @@ impl HookCache {
 }
 
 fn is_same(old: &HeardReport, new: &HeardReport) -> bool {
-    // Fall back to comparing contents, because this member reallocates its own report for each listing.
+    // Compare the contents if the pointers differ, because this member's own report is rebuilt each
+    // time the reports are listed.
     let has_same_report = Arc::ptr_eq(&old.report, &new.report) || old.report == new.report;
     has_same_report && old.is_silent() == new.is_silent()
 }

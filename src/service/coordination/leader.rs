@@ -26,7 +26,7 @@ use crate::service::unix_time;
 use crate::store::codec::{encode_authored, encode_decision};
 use crate::store::{FleetDecision, Store};
 
-/// The tick interval while a pending decision may depend on a host report.
+/// The interval at which the coordinator runs while a pending decision may depend on a host report.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The tick interval while no decision is pending.
@@ -38,7 +38,8 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The timeout for collecting reports while a member is unreachable. It is shorter, because every collection then times out.
+/// The timeout for collecting reports while a member is unreachable. It is shorter than
+/// `GATHER_TIMEOUT`, because every collection then waits for the full timeout.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a request may queue behind other decisions. It is then refused, and its sender retries.
@@ -46,15 +47,17 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NOT_LEADER: Refusal = Refusal::NotLeader { leader: None };
 
-/// The coordinator of one member. It acts only while that member leads.
+/// The scheduler of rollouts, drains and reboots. Every member has one, but only the leader's is
+/// active.
 pub(super) struct LeaderCoordinator {
     handle: Handle,
     reports: Arc<Reports>,
-    /// The origin of the coordinator's clock.
+    /// The instant from which the coordinator's monotonic time is measured.
     started: Instant,
     /// The coordinator's state, locked from the start of a decision until its log entry is applied.
     current: Arc<Mutex<TermCoordinator>>,
-    /// The result of [`Coordinator::is_busy`] after the last decision.
+    /// Whether a decision may soon depend on a host report, so that the leader should tick more
+    /// often. Caches [`Coordinator::is_busy`] as of the last decision.
     is_busy: AtomicBool,
     /// Whether a member was unreachable when reports were last collected.
     lacks_member: AtomicBool,
@@ -89,7 +92,8 @@ impl LeaderCoordinator {
         let mut last_term = None;
 
         loop {
-            // Tick early for a changed report, because the next host may be waiting for it.
+            // Wake up early when a host's report changes, because the change may allow the next
+            // host to take its turn.
             let has_new_report = timeout(BUSY_TICK_INTERVAL, changes.changed()).await.is_ok();
             let term = self.find_own_term();
             let is_busy = self.is_busy.load(Ordering::Relaxed)
@@ -122,11 +126,13 @@ impl LeaderCoordinator {
         }
     }
 
-    /// Makes and commits the decision for `request`, or for a periodic tick if it is `None`.
+    /// Decides `request`, and commits the decision to the Raft log. Without a request, runs the
+    /// coordinator's periodic evaluation.
     ///
     /// # Errors
     ///
-    /// A temporary refusal: this member does not lead, lacks a quorum or is overloaded, or a condition of the entry failed.
+    /// A temporary refusal: this member is not the leader, lacks a quorum or is overloaded, or a
+    /// precondition of the log entry no longer held when it was applied.
     pub(super) async fn decide(
         self: Arc<Self>,
         request: Option<FleetRequest>,
@@ -138,7 +144,8 @@ impl LeaderCoordinator {
             self.gather_reports().await;
         }
 
-        // Wait for a read barrier, so that earlier leaders' entries are applied and no timer fires without a quorum.
+        // Wait for a read barrier. It ensures that earlier leaders' entries are applied. It also
+        // confirms the quorum, so that an isolated leader does not act on expired timers.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
         let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
         let mut current = locking.await.map_err(|_| Refusal::Busy)?;
@@ -153,11 +160,13 @@ impl LeaderCoordinator {
             };
         }
 
-        // Use a task, so that a client that disconnects cannot release the lock while its entry is in flight.
+        // Decide in a separate task, which holds the lock on `current` until the decision is
+        // committed. This future is dropped if the client disconnects, which would release the lock
+        // too early.
         let author = find_author();
         let deciding = tokio::spawn(async move {
-            // Run a tick before an operator's command, so that unrelated record changes get their
-            // own log entry and are not attributed to the operator.
+            // Commit any due decisions before handling an operator's command. They then get their
+            // own log entry, and are not attributed to the operator.
             if author.is_some() {
                 self.decide_and_commit(&mut current, None, None).await?;
             }
@@ -225,8 +234,10 @@ impl LeaderCoordinator {
         current.coordinator.decide(state, &observed, request)
     }
 
-    /// Commits one log entry. An entry that times out may still be applied later. That is safe, because a decision made
-    /// without that entry then fails its revision check.
+    /// Commits a coordinator decision to the Raft log.
+    ///
+    /// After a timeout, the entry may still be applied. That is safe: applying it raises the
+    /// revision of the records, so any later decision based on the old revision is rejected.
     async fn commit(&self, entry: &FleetDecision, author: Option<&Author>) -> Result<(), Refusal> {
         let mut command = encode_decision(entry);
         if let Some(author) = author {
@@ -240,8 +251,9 @@ impl LeaderCoordinator {
         }
     }
 
-    /// Returns whether a tick has any records, services or hooks to observe. A cluster that only stores keys skips its ticks,
-    /// and so avoids their read barriers.
+    /// Returns whether the coordinator has any rollout records, services or hooks to monitor. If
+    /// not, the leader skips the coordinator's periodic runs, each of which costs a linearizable
+    /// read.
     fn has_fleet(&self) -> bool {
         let has_records = self.handle.applied().store.records().is_used();
         has_records
@@ -262,7 +274,8 @@ impl LeaderCoordinator {
         table.is_some_and(|table| applied.store.last_key_change_id() > table.state().last_change)
     }
 
-    /// Returns the current term if this member leads a cluster that has a coordinator.
+    /// Returns the Raft term if this member is the leader and schedules rollouts, as leaders do
+    /// from cluster version 6 on.
     fn find_own_term(&self) -> Option<u64> {
         let applied = self.handle.applied();
         let coordinates =
@@ -270,8 +283,8 @@ impl LeaderCoordinator {
         coordinates.then_some(applied.raft_status.term)
     }
 
-    /// Returns whether a request needs up-to-date reports: it may take a service instance down, or end a turn that another
-    /// host is waiting for.
+    /// Returns whether the leader needs up-to-date host reports to decide `request`. It does if the
+    /// request may take a service instance down, or end a turn that another host is waiting for.
     fn needs_fresh_reports(&self, request: &FleetRequest) -> bool {
         let FleetRequest::Change(change) = request else {
             return true;
@@ -312,7 +325,8 @@ impl LeaderCoordinator {
         (names_instances || knows_instances) && (asks || has_turn) && !request.is_urgent()
     }
 
-    /// Asks the other members for their reports, and waits briefly.
+    /// Asks the other members for the host reports that they hold. Returns when all have responded,
+    /// or after a short timeout.
     async fn gather_reports(self: &Arc<Self>) {
         let limit = if self.lacks_member.load(Ordering::Relaxed) {
             DEGRADED_GATHER_TIMEOUT

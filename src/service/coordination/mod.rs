@@ -20,7 +20,8 @@ use crate::fleet::rollout::{FleetRequest, ListedBlocker, Response};
 use crate::membership::Administration;
 use crate::membership::coordinator_access::FleetReply;
 
-/// How long to delay a response while a new leader waits for reports, which limits the host's retry rate.
+/// The delay before responding to a host while a new leader is still collecting status reports. It
+/// keeps the host from retrying in a busy loop.
 const NEW_LEADER_PAUSE: Duration = Duration::from_millis(500);
 
 /// This member's coordinator, and the client that forwards requests to the leader's coordinator.
@@ -83,8 +84,9 @@ impl Service {
             self.barrier().await?;
         }
 
-        // Delay the response while a new leader is still collecting reports. This blocker is not stored in the replicated
-        // records, so the host cannot wait on it and would retry in a busy loop.
+        // Delay the response while a new leader is still collecting reports, or the host would
+        // retry in a busy loop. The host cannot watch for the end of this wait, because the wait is
+        // not part of the replicated state.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

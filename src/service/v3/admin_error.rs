@@ -5,7 +5,8 @@ use crate::consensus::Refused;
 use crate::service::passwords::Busy;
 use crate::store::mvcc::Error;
 
-/// The failure of an administrative call. Clients match the texts that begin with `etcdserver:` exactly.
+/// The failure of an administrative v3 call. Do not reword the messages that begin with
+/// `etcdserver:`, because clients compare them exactly.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AdminError {
     #[error(transparent)]

@@ -19,7 +19,8 @@ pub(crate) enum Restriction {
     User,
     /// Users with the role `root`, or anyone if access control is off.
     Root,
-    /// Users with the role `root`. If access control is off, only callers trusted because of their host or certificate.
+    /// Users with the role `root`. If access control is off, `is_trusted` decides instead: it says
+    /// whether the caller is trusted because of its host or certificate.
     Administrator { is_trusted: bool },
 }
 
@@ -46,7 +47,8 @@ impl Restriction {
     }
 }
 
-/// The methods that manage users and roles do not authorize their caller. Check a [`Restriction`] first.
+/// The methods that manage users and roles check no permissions. Code that calls them must check a
+/// [`Restriction`] first.
 impl Service {
     /// Verifies a password, and returns a token.
     pub(crate) async fn authenticate(
@@ -93,7 +95,8 @@ impl Service {
             return Ok(caller);
         }
 
-        // Catch up and retry, because another member may have issued the token for a password not yet applied here.
+        // Catch up with the leader and retry. Another member may have issued the token after a
+        // password change that this member has not applied yet.
         self.barrier().await?;
         Ok(verify().ok_or(Error::InvalidToken)?)
     }
@@ -114,7 +117,7 @@ impl Service {
         .await
     }
 
-    /// Creates a user. With an empty password it can only be authenticated by a certificate.
+    /// Creates a user. If `password` is empty, the user can authenticate only with a certificate.
     pub(crate) async fn add_user(
         &self,
         name: String,
@@ -206,8 +209,9 @@ impl Service {
         }
     }
 
-    /// Returns whether the role `guest` exists only for the v2 API. Unlike etcd 3, oxetcd creates that role automatically
-    /// when access control is enabled.
+    /// Returns whether the role `guest` exists but has no v3 permissions, so that it serves only
+    /// the v2 API. Unlike etcd 3, oxetcd creates `guest` automatically when access control is
+    /// enabled.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
         let rules = applied.store.access();
@@ -267,7 +271,8 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Validate only new ranges, because granting an existing range again is how its permission is reduced.
+            // Check the use of `${host}` only in a new range. Granting an existing range again must
+            // always work, because that is how an operator reduces its permission.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
@@ -289,11 +294,14 @@ impl Service {
         Ok(self.passwords.hash(password).await?)
     }
 
-    /// Commits an access control change. As in etcd 3, a change that is already in effect succeeds.
+    /// Commits an access control change. Repeating a change that is already in effect is not an
+    /// error, as in etcd 3.
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // Retry after losing a race. The other change is now applied locally, so the retry yields a specific error.
+            // Retry, because a concurrent change of the access rules was applied first. This member
+            // now has the new rules, so the retry can report a specific error, such as "user
+            // exists".
             result = self.change_access(change).await;
         }
 

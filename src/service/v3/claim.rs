@@ -12,7 +12,8 @@ use super::{Header, V3Error};
 use crate::access::Principal;
 use crate::store::mvcc::{self, KeyRange, KeyValue, Op, Operand, Operation, Put, Reply, Txn};
 
-/// One call's claim on a queue key, which other calls may share. Dropping the claim before it is granted withdraws it.
+/// The place of one lock or election call in its queue. Calls with the same lease share a key in
+/// the queue. Dropping a claim that has not been granted withdraws the call.
 pub(super) struct Claim {
     queue: Queue,
     put: Put,
@@ -28,7 +29,8 @@ impl Claim {
         Self { queue, put, writes }
     }
 
-    /// Joins the queue and waits to reach its head. Returns `None` if a client deleted the key or its lease ended.
+    /// Joins the lock or election queue, and waits to become first. Returns `None` if this call's
+    /// key is deleted, by a client or because the key's lease has ended.
     pub(super) async fn wait(mut self, caller: &Principal) -> Result<Option<First>, V3Error> {
         loop {
             let Some(entered) = self.write(caller, self.to_entry()).await? else {
@@ -44,16 +46,17 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Rejoin the queue if the key was removed as unclaimed. This call is still waiting, and was only too slow to
-            // claim the key when it reached the head.
+            // Rejoin the queue if the key was removed as abandoned. That happens when this call is
+            // too slow to rewrite the key after it reaches the head of the queue.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
         }
     }
 
-    /// Builds the transaction that joins the queue. If the key already exists, it keeps its position and its value. The
-    /// value is not overwritten, because this call may be a delayed attempt that the client has already abandoned.
+    /// Builds the transaction that adds the caller's key to the lock or election queue. An existing
+    /// key keeps its position and its value. The value is not overwritten, because this call may be
+    /// a delayed attempt that the client has already abandoned.
     fn to_entry(&self) -> Op {
         let create = vec![Op::Put(self.put.clone())];
         let keep = vec![Op::Put(self.to_touch())];
@@ -104,8 +107,9 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Write the shared key again to show that a live call holds it. Keep its value,
-                // because another call may have set a newer value with `Proclaim`.
+                // Other calls with the same lease may share this key, so write it again to show
+                // that it is not abandoned. Keep its value, because another call may have set a
+                // newer value with `Proclaim`.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
@@ -125,8 +129,10 @@ impl Claim {
         self.write(caller, again).await
     }
 
-    /// Commits a transaction built with [`Claim::with_reads`]. On cancellation or timeout the write stays in `self.writes`,
-    /// so that it can still be withdrawn.
+    /// Commits a transaction built with [`Claim::with_reads`].
+    ///
+    /// If the request is cancelled or times out, the write may still be applied. It therefore stays
+    /// in `self.writes`, so that its key can be withdrawn from the queue later.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);

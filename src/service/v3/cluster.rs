@@ -14,8 +14,11 @@ use crate::store::{Store, codec};
 /// The interval at which a member checks that the cluster has its current client URLs.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns a member's URLs for a v3 client, or an empty list if the member has not joined. `local` is the serving member's
-/// id if the client runs on the same host.
+/// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
+/// has not joined.
+///
+/// `local` is the id of the member that serves the request if the client runs on that member's
+/// host, and `None` for a remote client.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -29,7 +32,8 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // Count a member with a loopback peer URL as local too, because it must share the serving member's host.
+    // Offer a loopback v3 URL only to a client on the host of `member`. If `member` has a loopback
+    // peer URL, it must run on the same host as the member that serves this request.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);
@@ -38,8 +42,9 @@ fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<Mem
 }
 
 impl Service {
-    /// Keeps this member's v3 URL in the store equal to `url`. Never returns, because the cluster version may be raised later,
-    /// and the local store may be stale at startup.
+    /// Records `url` in the store as this member's v3 URL. Keeps checking forever, because the
+    /// local store may be stale at startup, or may support v3 only after the cluster version is
+    /// raised.
     pub(crate) async fn announce_v3_url(self: Arc<Self>, member: MemberId, url: Option<String>) {
         let differs = || {
             let store = &self.applied().store;

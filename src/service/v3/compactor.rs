@@ -15,13 +15,16 @@ use crate::consensus::Role;
 use crate::service::Service;
 use crate::store::mvcc::Revision;
 
-/// The longest time between two periodic compactions. As in etcd, the revision is sampled ten times as often.
+/// The maximum interval between periodic compactions. As in etcd, the current revision is sampled
+/// ten times per interval.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval between samples of the current revision.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The interval between compactions in revision mode. It matches etcd's, because clients with a small retention rely on it.
+/// The interval between compactions when the retention is a number of revisions. It matches etcd's
+/// interval, because with a small retention, clients rely on old revisions staying readable until
+/// the next compaction.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The schedule of automatic compactions. It does no I/O and reads no clock.
@@ -98,8 +101,8 @@ impl Service {
         }
     }
 
-    /// Waits until the cluster version is known, and warns if it is 3. That version compacts regardless of the configured
-    /// retention.
+    /// Waits until the cluster version is known, and warns if it is 3. At cluster version 3, the
+    /// store compacts its history regardless of the configured retention.
     async fn warn_of_old_rule(&self) {
         while self.barrier().await.is_err() {
             sleep(SAMPLE_INTERVAL_MIN).await;

@@ -71,7 +71,7 @@ impl Service {
         Ok(self.execute(caller, delete(key)).await?.1)
     }
 
-    /// Returns the first key of the queue `name`.
+    /// Returns the key at the head of the queue for the lock or election `name`.
     pub(crate) async fn first_in_queue(
         &self,
         caller: &Principal,
@@ -96,7 +96,8 @@ pub(crate) struct Observer {
     service: Arc<Service>,
     caller: Principal,
     name: Bytes,
-    /// The watch on the leader's key, or `None` if the leader must be looked up first.
+    /// The watch on the key that currently wins the election, or `None` if that key must be looked
+    /// up first.
     watches: Option<Watches>,
     /// Values received from the watch but not yet returned.
     pending: VecDeque<First>,
@@ -113,7 +114,8 @@ impl Observer {
         }
     }
 
-    /// Waits for the next leader, or the next value of the current one.
+    /// Waits until the election has a new leader, or its leader publishes a new value. Returns the
+    /// leader's key.
     pub(crate) async fn next(&mut self) -> Result<First, V3Error> {
         loop {
             if let Some(first) = self.pending.pop_front() {
@@ -128,7 +130,9 @@ impl Observer {
                 return Ok((leader, header));
             };
 
-            // Drop the watch after a deletion, a compaction or a loss of permission, so that the leader is looked up again.
+            // Put the watch back only if the leader's key still exists. After a deletion, a
+            // compaction or a loss of permission, the watch is dropped, so that the loop looks up
+            // the leader again.
             if let (WatchResponse::Events(_, events), header) = watches.next().await? {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
                 (self.pending).extend(values.map(|event| as_written(&event.kv, header)));

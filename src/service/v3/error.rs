@@ -3,10 +3,8 @@
 use crate::consensus::Refused;
 use crate::store::mvcc::Error;
 
-/// The failure of a v3 operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum V3Error {
-    /// The store refused the operation.
     #[error(transparent)]
     Store(#[from] Error),
     /// The credentials of an open stream are no longer valid. The inner error says why.
@@ -15,8 +13,9 @@ pub(crate) enum V3Error {
     /// The cluster did not confirm the operation.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
-    /// The operation may change a key that the history tracks, but its author has not been identified. Nothing was changed,
-    /// and the transport repeats the call with the author.
+    /// The operation may change a key that the history tracks, so it needs an author, and none was
+    /// supplied. Nothing was changed. The protocol layer then identifies the author and repeats the
+    /// call.
     #[error("the operation needs its author")]
     NeedsAuthor,
 }

@@ -60,7 +60,7 @@ impl Service {
         Ok(header)
     }
 
-    /// Waits until the memory of the versions before `revision` is freed.
+    /// Waits until compaction has freed the key versions older than `revision` from memory.
     pub(crate) async fn wait_for_sweep(&self, revision: Revision) -> Result<(), Refused> {
         let swept = async {
             while !self.applied().store.keyspace().is_swept_to(revision) {

@@ -11,7 +11,8 @@ use super::{Header, Service, V3Error};
 use crate::access::Principal;
 use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Renewals, Reply};
 
-/// The maximum number of concurrent writes when a call renews its leases individually.
+/// The maximum number of concurrent renewals when a request's leases are renewed with one write
+/// each, rather than as a batch.
 const SINGLE_RENEWALS_MAX: usize = 64;
 
 /// The TTL and response header for each renewed lease. The TTL is 0 if the lease no longer exists.
@@ -59,8 +60,9 @@ impl Service {
             };
             match self.renew_together(&renewals).await {
                 Ok(renewed) => return (renewed, Ok(())),
-                // Fall back to individual renewals. They work below cluster version 4, and if the caller may not renew one
-                // lease, the leases before it are still renewed.
+                // Fall back to individual renewals, which also work below cluster version 4. They
+                // allow partial success too: if the caller may not renew one lease, the leases
+                // before it are still renewed.
                 Err(V3Error::Store(_)) => {}
                 Err(error) => return (Renewed::new(), Err(error)),
             }
@@ -85,7 +87,8 @@ impl Service {
             .await?
             .result?;
 
-        // Read the TTLs from the store, because any lease that still exists was just renewed or granted.
+        // Report each lease's full TTL, because any lease that still exists was just renewed or
+        // granted.
         let (leases, header) = self.inspect(|applied| Ok(applied.store.leases().clone()))?;
         let read_ttl = |id| leases.get(id).map_or(0, |lease| lease.ttl);
         let ids = renewals.leases.iter();

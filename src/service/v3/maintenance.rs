@@ -1,4 +1,4 @@
-//! The long-running operations of the v3 Maintenance service. They do not authorize their caller.
+//! The long-running operations of the v3 Maintenance service. These methods check no permissions.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const TRANSFER_INTERVAL: Duration = Duration::from_millis(20);
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Service {
-    /// Returns the hash of the v3 versions up to `revision` (0 for the current one), and the revision of the last compaction.
+    /// Returns a hash of all versions of the v3 keys up to `revision`, where 0 means the current
+    /// revision. Also returns the revision of the last compaction.
     pub(crate) async fn hash_keys(
         &self,
         revision: Revision,

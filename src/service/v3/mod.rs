@@ -40,7 +40,8 @@ use crate::consensus::{AppliedState, V3Written};
 use crate::store::Store;
 use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
 
-/// The time without a leader after which [`Service::try_barrier`] does not wait for an election.
+/// How long the cluster must have had no leader before [`Service::try_barrier`] returns at once
+/// instead of waiting for an election.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The revision and Raft term reported in a v3 response.
@@ -76,12 +77,14 @@ impl Service {
         Some(applied.origin.elapsed().saturating_sub(since))
     }
 
-    /// Waits for a read barrier and returns true, or returns false if the cluster has no quorum. This is for calls that etcd
-    /// serves from one member's local state, and that operators need during an outage.
+    /// Catches up with the leader and returns true, or returns false if the cluster has no quorum.
+    /// Use this for calls that operators need during an outage, and that etcd serves from one
+    /// member's local state.
     ///
     /// # Errors
     ///
-    /// The barrier failed although there is a leader. This member is then lagging, so its access rules may be out of date.
+    /// This member could not catch up although there is a leader, so its access rules may be out of
+    /// date.
     pub(crate) async fn try_barrier(&self) -> Result<bool, V3Error> {
         if self.leaderless_for().unwrap_or_default() >= ELECTION_PATIENCE {
             return Ok(false);
@@ -93,8 +96,8 @@ impl Service {
         }
     }
 
-    /// Runs a check on this member's store, and repeats it after a read barrier if it fails. The first failure may only mean
-    /// that this member has not yet applied a new permission or cluster version.
+    /// Runs `check` on this member's store. If the check fails, catches up with the leader and runs
+    /// it again, because this member may not yet have applied a new permission or cluster version.
     pub(crate) async fn check<T>(
         &self,
         check: impl Fn(&Store) -> Result<T, Error>,
@@ -125,9 +128,9 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // After a denial, have the call repeated with its author identified. The change history may
-        // have begun tracking the key since the check above, and a tracked write without an author
-        // is denied.
+        // If a write without an author was denied, make the transport repeat the call with the
+        // author. The store requires an author for keys whose changes the history records, and
+        // recording may have begun since the check above.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

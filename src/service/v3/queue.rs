@@ -12,7 +12,8 @@ use crate::store::mvcc::{
     SortTarget, Txn, WatchSpec,
 };
 
-/// The key at the head of a queue, and the header of a revision at which it was the head.
+/// The key at the head of a lock's or election's queue, and a response header with a revision at
+/// which that key was at the head.
 pub(crate) type First = (Arc<KeyValue>, Header);
 
 /// The keys of one lock or election.
@@ -22,7 +23,8 @@ pub(super) struct Queue {
     pub(super) range: KeyRange,
 }
 
-/// A queue key and its predecessor, read at the same revision.
+/// A key in a lock or election queue, and the key just ahead of it. Both are read at the same
+/// revision.
 pub(super) struct Position {
     pub(super) own: Arc<KeyValue>,
     pub(super) before: Option<Arc<KeyValue>>,
@@ -93,7 +95,8 @@ impl Queue {
         }))
     }
 
-    /// Waits until the key or its predecessor may have changed. With `no_put`, only deletions count.
+    /// Waits until the caller's queue key, or the key just ahead of it, may have changed. With
+    /// `no_put`, only deletions count.
     pub(super) async fn wait_for_change(
         &self,
         caller: &Principal,
@@ -160,7 +163,8 @@ pub(super) fn delete(key: Bytes) -> Op {
     })
 }
 
-/// Returns a transaction that carries out `op` if a field of `key` equals `operand`.
+/// Returns a transaction that runs `op` only if `key` matches `operand`, such as an expected value
+/// or revision.
 pub(super) fn only_if(key: Bytes, operand: Operand, op: Op) -> Op {
     branch(key, operand, vec![op], Vec::new())
 }

@@ -21,13 +21,14 @@ const LIFETIME: u64 = 3600;
 /// use, so many clients never authenticate again.
 const IDLE_MAX: u64 = 300;
 
-/// The maximum number of tokens whose last use is tracked. Further tokens expire on time, even if they are in use.
+/// The maximum number of tokens whose last use is tracked. An untracked token expires at the end of
+/// its lifetime, even if it is still in use.
 const IN_USE_MAX: usize = 65_536;
 
-/// The issuer and verifier of tokens.
+/// The issuer and verifier of v3 login tokens.
 pub(crate) struct Tokens {
-    /// The token lifetime, in seconds. If no TTL is configured, this is [`LIFETIME`] and `idle_max` is [`IDLE_MAX`]. A
-    /// configured TTL sets both.
+    /// The token lifetime, in seconds. A configured token TTL sets both this field and `idle_max`.
+    /// Their defaults are [`LIFETIME`] and [`IDLE_MAX`].
     lifetime: u64,
     idle_max: u64,
     in_use: Mutex<InUse>,
@@ -36,13 +37,14 @@ pub(crate) struct Tokens {
 /// The kind of call that a token is sent with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenUse {
-    /// A lease renewal, which accepts expired tokens. Older etcd releases check no token there, so clients do not log in again.
-    /// Patroni before 4.1 would otherwise demote its primary after switching to another member.
+    /// A lease renewal, which is accepted even with an expired token. Older etcd releases check no
+    /// token on renewals, so clients do not log in again. A refusal would make Patroni older than
+    /// 4.1 demote its primary after switching to another member.
     Renewal,
     Other,
 }
 
-/// The last use of tokens that have expired or are about to.
+/// The last-use times of login tokens that have expired or will expire soon.
 #[derive(Default)]
 struct InUse {
     /// The Unix time of each token's last use, keyed by its signature.
@@ -70,7 +72,8 @@ impl Tokens {
         }
     }
 
-    /// Returns a new token. `now` is in seconds since 1970.
+    /// Issues a signed login token, or returns `None` if the user has no password. `now` is in
+    /// seconds since 1970.
     pub(super) fn issue(&self, name: &str, user: &User, now: u64) -> Option<String> {
         let claims = format!("{}.{}", URL_SAFE_NO_PAD.encode(name), now + self.lifetime);
         let signature = hmac::sign(&derive_key(user)?, claims.as_bytes());

@@ -14,7 +14,7 @@ use crate::store::mvcc::{
     WatchStream,
 };
 
-/// The watches of one stream. Dropping it ends them.
+/// The watches of one v3 watch stream. They are cancelled when this value is dropped.
 pub(crate) struct Watches {
     service: Arc<Service>,
     caller: Principal,
@@ -111,11 +111,11 @@ impl Watches {
         self.is_progress_due = true;
     }
 
-    /// Waits for the next response. It is safe to cancel.
+    /// Waits for the next response. The future is cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`V3Error::LoginEnded`], which ends the stream.
+    /// [`V3Error::LoginEnded`]: the caller's login is no longer valid. This ends the stream.
     pub(crate) fn next(&mut self) -> impl Future<Output = Next> {
         poll_fn(|context| self.poll_next(context))
     }
@@ -151,8 +151,8 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // Yield and poll again, so that a backlog does not starve other tasks. The final poll registers the waker
-                    // with the watch index.
+                    // Yield and poll again, so that a backlog does not starve other tasks. Once the
+                    // backlog is empty, `sync` registers the waker for new changes.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;

@@ -1,16 +1,21 @@
-//! Withdraws an abandoned call from the queue of a lock or an election, without affecting other calls.
+//! Withdraws an abandoned call from the queue of a lock or an election, without affecting other
+//! calls.
 //!
-//! All calls with the same lease share one key. A client that gives up and retries has several such calls, on any members
-//! and in any order. Each call writes the key, so each version belongs to one call. The key is removed only when no call can
-//! hold it or wait on it, which is true in two cases:
+//! All calls with the same lease share one key. A client that gives up and retries has several such
+//! calls, which can reach any members in any order. Each call writes the key, so each version of
+//! the key belongs to one call.
 //!
-//! - **All its versions are withdrawn.** An abandoned call records its versions in [`WITHDRAWN`], unless it wrote all of
-//!   them. A call that was granted withdraws nothing.
-//! - **It stays unclaimed at the head of the queue**, as when a member dies during a call. A call that shares its key writes
-//!   it again to claim it, so a key that has not been written since it reached the head has no holder. Older members and
-//!   client libraries skip that write, so this case applies only if every version is recorded as withdrawn or waiting.
+//! The key is removed only when no call can hold it or wait on it. That is true in two cases:
 //!
-//! Each removal is conditional on the key's last write revision, so it fails if another call has written in the meantime.
+//! - **Every call that wrote the key was abandoned.** An abandoned call records its versions in
+//!   [`WITHDRAWN`], unless it was the key's only writer. A call that was granted withdraws nothing.
+//! - **No call claims the key at the head of the queue**, as when a member dies during a call. A
+//!   call claims a shared key by writing it again once it reaches the head. Without that write, the
+//!   key has no holder. Older members and client libraries skip the write, so this case applies
+//!   only if every version is recorded as withdrawn or waiting.
+//!
+//! Each removal is conditional on the key's last write revision, so it fails if another call has
+//! written in the meantime.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -29,45 +34,54 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// How long a shared key may stay at the head of its queue, with no call claiming it, before it is removed.
+/// The time after which a lock or election key at the head of its queue is removed, if none of the
+/// calls that share the key has claimed it.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`]. If the records of an abandoned queue key expire, the key remains until its lease ends.
+/// The TTL of a [`Record`]. An abandoned lock or election key whose records have expired is no
+/// longer cleaned up, and stays until its lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
-/// How long a call waits before it writes [`Record::Waiting`]. Most calls reach the head of the queue sooner, and avoid that
-/// write.
+/// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
+/// marker. Most calls reach the head of the queue sooner, and avoid that write.
 const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
-/// The delay before the next attempt to withdraw while the cluster is unavailable.
+/// The delay between attempts to remove an abandoned call from a lock's or election's queue, while
+/// the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// A replicated marker about a queue key, stored in the v2 tree under [`WITHDRAWN`].
+/// A replicated marker about a key in a lock or election queue, used to clean up after abandoned
+/// calls. It is stored in the v2 tree under [`WITHDRAWN`].
 #[derive(Clone, Copy)]
 enum Record {
-    /// The call that wrote this version of the key was abandoned.
+    /// The client abandoned the lock or election request that wrote this version of the queue key.
     Withdrawn(i64),
-    /// The call that wrote this version is waiting. It will claim the key with another write at the head of the queue.
+    /// The call that wrote this version of the key is still waiting. When the key reaches the head
+    /// of the queue, the call will claim it by writing it again.
     Waiting(i64),
-    /// The key was removed because no call claimed it at the head of the queue.
+    /// The key was removed because it reached the head of the queue, and no waiting call took the
+    /// lock or leadership.
     Unclaimed,
 }
 
-/// The writes that one call has made to its queue key since the key was created.
+/// The writes that one lock or election call has made to its key in the queue, since the key was
+/// created.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
-    /// The write in flight. It yields `None` if the key had been deleted.
+    /// The write in flight. It resolves to `None` if it finds that the queue key was deleted.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
-    /// A guard that delays the member's shutdown until the writes are withdrawn, so that no key is left behind.
+    /// A guard that delays the member's shutdown until this call has left the queue, so that no key
+    /// is left behind.
     pub(super) stop_delay: Option<StopDelay>,
 }
 
-/// A version of the queue key that a call wrote.
+/// A version of a queue key, as written by one lock or election call.
 #[derive(Clone)]
 pub(super) struct Written {
     pub(super) own: Arc<KeyValue>,
-    /// Whether the key was at the head of its queue when this version was written.
+    /// Whether the key was first in the queue of its lock or election when this version was
+    /// written.
     pub(super) is_first: bool,
     pub(super) header: Header,
 }
@@ -87,7 +101,8 @@ impl Writes {
 }
 
 impl Queue {
-    /// Withdraws an abandoned call's writes. Acts as root, because the caller may have lost its write permission since.
+    /// Withdraws an abandoned lock or election call from the queue. Acts as root, because the
+    /// caller may have lost its write permission in the meantime.
     pub(super) async fn withdraw(self, mut writes: Writes) {
         // Wait for the write in flight, and warn if its result is lost, as when a snapshot is
         // installed. The write cannot be withdrawn without knowing which version it created.
@@ -106,22 +121,26 @@ impl Queue {
         }
     }
 
-    /// Returns whether a deleted key was removed because no call claimed it.
+    /// Returns whether the queue key `kv` was deleted because it reached the head of its queue, and
+    /// no lock or election request claimed it there.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
         self.is_recorded(kv, Record::Unclaimed)
     }
 
-    /// Writes and refreshes [`Record::Waiting`] for this version of the key, until the future is dropped.
+    /// Records in the store that the lock or election call that wrote `kv` is still waiting.
+    /// Refreshes that record until the future is dropped.
     pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
-            // Ignore a failure, because a missing record only delays the removal of an abandoned key.
+            // Ignore a failure. The record is only used to clean up the key if this call is
+            // abandoned, and without the record that cleanup just takes longer.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
     }
 
-    /// Returns whether every version of the key, up to `kv.version`, is recorded as withdrawn or waiting.
+    /// Returns whether every call that wrote this queue key, up to `kv.version`, is recorded as
+    /// abandoned or still waiting.
     fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
         (1..=kv.version).all(|version| {
             self.is_recorded(kv, Record::Withdrawn(version))
@@ -161,14 +180,17 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes a key that stays at the head of its queue for [`UNCLAIMED_MAX`], unless a call writes a version newer than
+    /// Removes a lock's or election's key once it has been at the head of its queue for
+    /// [`UNCLAIMED_MAX`]. Keeps the key if a waiting call claims it by writing a version newer than
     /// `last`.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Remember a positive result, because the records may expire while the key is still queued.
+            // Check whether every request that wrote the key is recorded as withdrawn or waiting.
+            // Once that is true, do not check again, because those records may expire while the key
+            // is still queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 
@@ -195,8 +217,8 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores `record` for the queue key `kv`. This fails if the store is full, in which case an abandoned shared key may
-    /// remain until its lease ends.
+    /// Stores the marker `record` for the lock queue key `kv`. This fails if the store is full. A
+    /// key that several calls have shared and abandoned may then remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),
@@ -211,7 +233,8 @@ impl Queue {
     }
 }
 
-/// Returns the v2 path at which a record about a v3 key is stored.
+/// Returns the reserved v2 key that stores `record` for `kv`, a key in the queue of a v3 lock or
+/// election.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
     let created = kv.create_revision;
     let key = encoding::hash::bytes(&kv.key);

@@ -10,9 +10,10 @@ use crate::cluster::MemberId;
 use crate::store::{ClusterTime, Store};
 use crate::wal::{Configuration, SnapshotMeta};
 
-/// This member's applied state. The driver writes it once per batch of entries; all others read it.
+/// This member's state as of its last applied log entry. Only the consensus driver writes it, once
+/// per batch of entries.
 pub struct AppliedState {
-    /// The replicated store.
+    /// The keys and all other replicated data, as of `raft_index`.
     pub store: Store,
     /// The index of the last applied entry.
     pub raft_index: u64,
@@ -22,14 +23,15 @@ pub struct AppliedState {
     pub raft_status: RaftStatus,
     /// This member's Raft, WAL and snapshot metrics since the process started.
     pub metrics: Arc<Metrics>,
-    /// The origin of this process's monotonic time, which all [`Duration`]s here count from.
+    /// The instant from which this process measures monotonic time. Timestamps of type `Duration`
+    /// in this state are relative to it.
     pub origin: Instant,
 }
 
-/// A member's term, role, leader and health.
+/// A member's own view of its Raft state and health, as published to other threads.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RaftStatus {
-    /// The current Raft term.
+    /// The latest Raft term that this member knows of. Each election starts a higher term.
     pub term: u64,
     /// The member's role in the current term.
     pub role: Role,
@@ -44,14 +46,14 @@ pub struct RaftStatus {
     /// Whether this member's store hash differs from the majority's. The member then counts as
     /// damaged, and gets replaced.
     pub outvoted: bool,
-    /// The health of this member's disk.
+    /// Whether this member's disk is working, stalled or full.
     pub disk: DiskStatus,
 }
 
 /// Whether a member's disk can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskStatus {
-    /// Writes complete.
+    /// The disk has free space, and completes writes in time.
     Working,
     /// A write has not completed for longer than an election timeout.
     Stalled,
@@ -73,7 +75,7 @@ impl DiskStatus {
 /// A member's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The member is the elected leader.
+    /// The member won the current term's election, and replicates its log to the others.
     Leader,
     /// The member follows a leader, as voter or learner.
     Follower,
@@ -112,22 +114,24 @@ impl AppliedState {
         }
     }
 
-    /// Returns the cluster's time now.
+    /// Returns this member's current estimate of the cluster clock, which follows the leader's
+    /// clock.
     pub fn now(&self) -> ClusterTime {
         self.raft_status.clock.read(self.origin.elapsed())
     }
 
-    /// Returns whether a member is a voter.
+    /// Returns whether `member` may vote. Returns false for a learner or an unknown id.
     pub fn is_voter(&self, member: MemberId) -> bool {
         self.configuration.voters.contains(&member.get())
     }
 
-    /// Returns the settings of the cluster.
+    /// Returns the cluster-wide settings `activeSize`, `removeDelay` and `syncInterval`, as stored
+    /// at this member.
     pub fn settings(&self) -> crate::cluster::Settings {
         super::change::read_settings(&self.store)
     }
 
-    /// Returns the current indices of store and log.
+    /// Returns the current v2 store index, Raft index and Raft term.
     pub fn position(&self) -> Position {
         Position {
             index: self.store.index(),

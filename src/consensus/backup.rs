@@ -39,8 +39,9 @@ impl Backup {
         encode_snapshot(&self.meta, image::encode(&self.store))
     }
 
-    /// Returns the total length and the chunks of the snapshot file, with the v3 API's digest appended. Encodes the store
-    /// twice.
+    /// Returns the total length and the chunks of the snapshot file, with the v3 API's digest
+    /// appended. Encodes the store twice: once to measure the length, and once to produce the
+    /// chunks.
     pub(crate) fn pieces_with_digest(&self) -> (usize, impl Iterator<Item = Bytes>) {
         let length = self.pieces().map(|piece| piece.len()).sum();
         (length_with_digest(length), append_digest(self.pieces()))

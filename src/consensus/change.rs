@@ -34,7 +34,7 @@ pub(crate) enum ClusterChange {
     Remove(MemberId),
     /// Check, without changing anything, that the quorum survives if this member stops in order to be replaced.
     MayStop(MemberId),
-    /// Set the cluster's settings.
+    /// Replace the cluster-wide settings, such as `activeSize`.
     Configure(Settings),
     /// Carry out a membership change that an operator requested through the v3 API.
     Requested(MemberChange),
@@ -63,18 +63,21 @@ pub(super) enum Step {
     Remove(u64),
 }
 
-/// The leader's next step for a change.
+/// The action that the leader takes for a requested change of the membership or the cluster's
+/// settings.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
     /// Do nothing, because the change needs no log entry.
     Nothing,
-    /// Propose this entry: a command for the store, and the steps of the change of Raft's configuration.
+    /// Propose one log entry that holds this store command and these changes to Raft's
+    /// configuration.
     Propose(Command, Vec<Step>),
-    /// Propose a change of the join permits, with the steps that change Raft's configuration.
+    /// Propose a change to which hosts may join, with the steps that change Raft's configuration.
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
-    /// Wait until the members on which the change depends respond or time out.
+    /// Wait until the members that the change needs have confirmed that they are reachable, or have
+    /// timed out.
     AwaitResponses,
 }
 

@@ -14,7 +14,8 @@ const QUEUED_MAX: usize = 8192;
 /// Time for which the logging thread sleeps after draining its queue, so that the driver need not wake it for every line.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The sending side of the logging thread, which is started when the first change is logged.
+/// A handle that queues changes for the logging thread. The thread is started when the first change
+/// is logged.
 #[derive(Default)]
 pub(super) struct ChangeLogger {
     queue: Option<SyncSender<(Box<LoggedChange>, usize)>>,

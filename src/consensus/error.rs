@@ -10,7 +10,7 @@ pub enum StartError {
     /// The raft crate refused the settings or the recovered state.
     #[error("cannot start raft: {0}")]
     Raft(#[source] raft::Error),
-    /// The operating system refused to start a thread.
+    /// The operating system refused to start the thread that writes the WAL.
     #[error("cannot start a thread: {0}")]
     Thread(#[source] io::Error),
 }
@@ -24,7 +24,7 @@ pub enum DriverError {
     /// The driver's timerfd could not be created or armed.
     #[error("cannot use a timer: {0}")]
     Timer(#[source] io::Error),
-    /// The driver panicked; its message was printed.
+    /// The consensus driver hit a bug. The panic message has already been printed.
     #[error("the driver panicked")]
     Panicked,
 }

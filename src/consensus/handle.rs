@@ -1,4 +1,5 @@
-//! The handle through which requests reach the driver: writes, barriers before reads, watches and membership changes.
+//! The handle through which requests reach the Raft event loop (the driver): writes, linearizable
+//! reads, watches and membership changes.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -25,7 +26,8 @@ pub const PENDING_WRITES_MAX: usize = 4096;
 /// A guard that briefly delays the member's shutdown, so that its holder can still commit a write.
 pub(crate) type StopDelay = watch::Receiver<()>;
 
-/// A handle on the driver; cheap to clone.
+/// A handle for sending requests to this member's Raft event loop (the driver). It is cheap to
+/// clone.
 #[derive(Clone)]
 pub struct Handle {
     inputs: Arc<InputSender>,
@@ -41,7 +43,8 @@ pub(super) struct Shared {
     pub(super) watches: Arc<WatchIndex>,
     /// The channel on which the driver publishes the current revision of the rollout and drain records.
     pub(super) records_revision: watch::Sender<u64>,
-    /// The channel that counts the live [`StopDelay`] guards, each of which is a receiver.
+    /// A channel that serves only to count the live [`StopDelay`] guards. Each guard holds one
+    /// receiver.
     stop_delays: watch::Sender<()>,
 }
 
@@ -66,14 +69,14 @@ impl Handle {
         Self::new(inputs, Arc::new(RwLock::new(applied)), Arc::default())
     }
 
-    /// Commits `command`; returns when a quorum has it on disk and this member has applied it.
+    /// Commits `command`, and returns once a quorum has it on disk and this member has applied it.
     ///
     /// # Errors
     ///
     /// - [`Refused::Busy`]: [`PENDING_WRITES_MAX`] writes are pending.
-    /// - [`Refused::NoLeader`]: there was no leader; the command will not be applied.
-    /// - [`Refused::Unanswered`]: it was not applied in time; it may be later.
-    /// - [`Refused::Stopping`]: the driver has stopped; it may be applied by the others.
+    /// - [`Refused::NoLeader`]: there was no leader. The command will not be applied.
+    /// - [`Refused::Unanswered`]: the command timed out, but may still be applied.
+    /// - [`Refused::Stopping`]: the driver has stopped. Other members may still apply the command.
     pub(crate) async fn write_v2(&self, command: Command) -> Result<V2Written, Refused> {
         self.write_encoded(codec::encode_command(&command)).await
     }
@@ -88,9 +91,9 @@ impl Handle {
     /// Submits an encoded v3 command at once, even if the returned future is never polled. The
     /// errors are those of [`Handle::write_v2`].
     ///
-    /// If `overdue` is given and a timed-out command may still be applied, the timeout is reported
-    /// on that channel instead. The future keeps waiting for the result, so that the caller can
-    /// undo the command.
+    /// A command that has timed out may still be applied later. If `overdue` is given, that timeout
+    /// is sent on `overdue` instead of being returned. The future then keeps waiting for the
+    /// result, so that the caller can undo the command.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,
@@ -128,7 +131,8 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns the author of this task's request, if it has one and the cluster version has an audit log.
+    /// Returns the author of the request that the current task is serving. Returns `None` if no
+    /// author is known, or if the cluster version has no audit log.
     #[inline]
     pub(crate) fn find_recordable_author(&self) -> Option<Author> {
         find_author().filter(|_| self.applied().store.check_audit_log().is_ok())
@@ -232,16 +236,17 @@ impl Handle {
         Some(search_history(&store, position, interest, stream, since))
     }
 
-    /// Changes the membership; returns when the change is applied here.
+    /// Changes the cluster's membership, and waits until this member has applied the change.
     ///
     /// # Errors
     ///
-    /// The errors of [`admit`](crate::cluster::admit) for a member that joins, and for all changes:
-    ///
-    /// - [`Refusal::UnknownMember`], [`Refusal::CannotRemove`], [`Refusal::NoSuccessor`]: a member cannot be removed.
+    /// - The errors of [`admit`](crate::cluster::admit): a member cannot join.
+    /// - [`Refusal::UnknownMember`], [`Refusal::CannotRemove`], [`Refusal::NoSuccessor`]: a member
+    ///   cannot be removed.
     /// - [`Refusal::NotLeader`]: this member is not the leader.
-    /// - [`Refusal::Busy`]: too many changes wait.
-    /// - [`Refusal::LeadershipLost`]: leadership was lost, or the driver has stopped; it may still be committed.
+    /// - [`Refusal::Busy`]: too many changes are queued.
+    /// - [`Refusal::LeadershipLost`]: leadership was lost, or the driver has stopped. The change
+    ///   may still be committed.
     pub(crate) async fn change_cluster(&self, change: ClusterChange) -> Result<(), Refusal> {
         let change = match self.find_recordable_author() {
             Some(author) => ClusterChange::Authored(author, Box::new(change)),
@@ -271,7 +276,8 @@ impl Handle {
         self.applied.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a backup of the store as it is now.
+    /// Returns a backup of the state that this member has applied, which may lag behind the
+    /// leader's.
     pub fn backup(&self) -> Backup {
         Backup::new(&self.applied())
     }

@@ -32,13 +32,15 @@ pub(crate) enum DriverInput {
     Requests(Vec<DriverRequest>),
     /// A message from a peer. The permit applies backpressure to the peer's connection until the message is handled.
     Message(Message, Option<OwnedSemaphorePermit>),
-    /// A snapshot from the leader: its message, and the store decoded from it. Its file is durable here.
+    /// A snapshot message from the leader, and the decoded store. The snapshot file is already
+    /// synced to this member's disk.
     Snapshot(Message, Box<Store>),
-    /// All WAL writes up to this number are on disk.
+    /// All WAL writes up to this sequence number are on disk.
     Persisted(u64),
     /// Whether the kernel reports stuck I/O on this member's disk.
     DiskStuck(bool),
-    /// The bytes still available for entries on a full disk; `None` if the disk is not full.
+    /// The preallocated WAL space that is left for entries while the disk is full, in bytes. `None`
+    /// if the disk is not full.
     LogSpace(Option<u64>),
     /// A WAL write or sync failed, or a snapshot that was just written cannot be read. The member must not acknowledge
     /// anything from now on.
@@ -47,21 +49,21 @@ pub(crate) enum DriverInput {
     SnapshotWritten(SnapshotMeta, Option<u64>),
     /// A message to the given peer could not be delivered.
     Unreachable(MemberId),
-    /// A snapshot sent to the given peer is durable there (true), or the transfer failed (false).
+    /// The result of sending a snapshot to a peer: `true` if the peer has stored it durably.
     SnapshotSent(MemberId, bool),
-    /// The file of this member's snapshot at this index is damaged.
+    /// This member's snapshot file for the given log index is damaged.
     SnapshotDamaged(u64),
     /// The given peer announced its URL when it connected.
     AddressChanged(MemberId, String),
-    /// A health check. These cannot flood the queue, because each caller waits for the response
-    /// before sending another.
+    /// A request for the driver's health. Such requests cannot flood the input queue, because each
+    /// caller waits for its response before asking again.
     Health(oneshot::Sender<DriverHealth>),
     /// The given authenticated peer reports that it has durably recorded this member's removal.
     Removed(MemberId),
     /// The given peer reports that another process with this member's key serves the cluster. The text describes both
     /// processes.
     IsCopy(MemberId, String),
-    /// Transfer leadership to another member, if this member leads and another can take over.
+    /// Transfer leadership, if this member is the leader and another member can take over.
     TransferLeadership,
     Stop,
 }
@@ -70,11 +72,12 @@ pub(crate) enum DriverInput {
 pub(crate) enum DriverRequest {
     /// Commit and apply a command.
     Write(Write),
-    /// Respond once everything that is committed now is applied here.
+    /// Respond once this member has applied every entry that was committed when the request
+    /// arrived.
     Barrier(oneshot::Sender<Result<(), Refused>>),
     /// Start a v2 watch.
     Watch {
-        /// The event filter.
+        /// The key to watch, and whether changes below it count too.
         interest: Interest,
         /// Whether the watch continues after its first event.
         stream: bool,
@@ -83,21 +86,22 @@ pub(crate) enum DriverRequest {
         /// Receives the started watch.
         response: oneshot::Sender<StartedWatch>,
     },
-    /// Remove a watch, or continue the delivery of an event.
+    /// Remove a dropped watch, or send an event to the next batch of long-poll watches.
     WatchTask(WatchTask),
-    /// Write a snapshot that replaces the applied log entries. The response says whether it could be written.
+    /// Write a snapshot that replaces the applied log entries. The channel receives whether the
+    /// snapshot was written.
     Snapshot(oneshot::Sender<bool>),
     /// Transfer leadership to the given member. A leader may name any voter, a follower only itself.
     TransferLeadership(MemberId),
     /// Change the membership. Only the leader accepts it.
     Change {
         change: ClusterChange,
-        /// Receives the response once the change is applied here.
+        /// The channel for the response, which is sent once this member has applied the change.
         response: oneshot::Sender<Result<(), Refusal>>,
     },
 }
 
-/// A command to commit, of any API version.
+/// A v2 or v3 command that waits to be committed.
 pub(crate) struct Write {
     /// The encoded command.
     pub(super) command: Bytes,
@@ -106,13 +110,15 @@ pub(crate) struct Write {
     /// The permit that bounds the pending writes. It is held until the write has its response.
     #[expect(dead_code, reason = "it is only held")]
     pub(super) permit: OwnedSemaphorePermit,
-    /// An optional channel for reporting a timeout without abandoning the write. If the write may
-    /// still be applied, it stays pending and `responder` gets the result later.
+    /// An optional channel that reports a timeout without abandoning the write. With this channel,
+    /// a timed-out write that may still be applied stays pending, and `responder` gets its result
+    /// later.
     pub(super) overdue: Option<mpsc::Sender<Refused>>,
 }
 
 impl Write {
-    /// Creates a write without an `overdue` channel, so that it stops being pending when it times out.
+    /// Creates a write that this member stops waiting for once it times out. To receive a late
+    /// result instead, set `overdue`.
     pub(crate) fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
         Self {
             command,
@@ -141,7 +147,7 @@ pub struct DriverHealth {
     pub unsynced: Duration,
 }
 
-/// The identifier of a live watch.
+/// The identifier with which a v2 watch is unregistered when it ends.
 #[derive(Clone, Debug)]
 pub struct WatcherId {
     /// The watch's serial number, which is never reused.
@@ -160,21 +166,23 @@ pub struct Delivery {
 pub struct StartedWatch {
     /// The store index and Raft position at the moment the watch started.
     pub position: Position,
-    /// The matching past events since the requested index. A stream gets all of them up to a limit (see
-    /// [`WatchRest::MoreHistory`]), and a long poll gets the first. This is an error if the history no longer includes that
-    /// index.
+    /// The matching past events since the requested index, or an error if the history no longer
+    /// includes that index.
+    ///
+    /// A long poll gets only the first event. A stream gets a limited batch, and `rest` says
+    /// whether more remain.
     pub past: Result<Vec<Arc<Event>>, store::Error>,
     /// The source of the events that follow [`StartedWatch::past`].
     pub rest: WatchRest,
 }
 
-/// The continuation of a watch after its past events.
+/// The source of a watch's further events, once its events from the history have been sent.
 pub enum WatchRest {
     /// No further events: a single-event watch has found its event, or the watch failed.
     Done,
     /// The history has more events. To get them, start another watch with the given index as `since`.
     MoreHistory(u64),
-    /// Events as they are applied.
+    /// The watch has caught up with the history, and receives further events as they are applied.
     Live(LiveWatch),
 }
 
@@ -185,7 +193,7 @@ pub(crate) enum WatchNotice {
     RulesChanged,
 }
 
-/// The live part of a watch. Dropping it ends the watch.
+/// A subscription to the future events of a v2 watch. Dropping it ends the watch.
 pub struct LiveWatch {
     id: WatcherId,
     /// Whether the watch continues after its first event.
@@ -239,7 +247,8 @@ impl LiveWatch {
         notice
     }
 
-    /// Returns the `since` with which another watch continues without missing or repeating an event.
+    /// Returns the index to pass as `since` to a new watch, so that it resumes this watch without
+    /// missing or repeating an event.
     pub fn resume_at(&self) -> u64 {
         self.resume_at
     }

@@ -17,7 +17,7 @@ pub struct Message {
     pub body: Body,
 }
 
-/// The content of a message.
+/// The payload of a message between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(
     clippy::large_enum_variant,
@@ -37,7 +37,7 @@ pub enum Body {
     },
 }
 
-/// A command that is forwarded to the leader.
+/// A client's write, which a member forwards because only the leader can append to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
     /// The command's id, by which the store applies it only once, however often it is sent.
@@ -57,23 +57,27 @@ pub enum RaftKind {
     AppendResponse,
     /// A candidate's request for a vote.
     Vote,
-    /// The response to [`RaftKind::Vote`].
+    /// A voter's grant or refusal of a `Vote` request.
     VoteResponse,
     /// From the leader: a snapshot. Its bytes are sent on a separate stream.
     Snapshot,
     /// The leader's periodic proof that it is alive.
     Heartbeat,
-    /// The response to [`RaftKind::Heartbeat`].
+    /// A follower's acknowledgement of a [`RaftKind::Heartbeat`], which shows the leader that the
+    /// follower is reachable.
     HeartbeatResponse,
     /// A request to the leader to transfer leadership to the sender.
     TransferLeader,
-    /// From the leader: campaign now.
+    /// The leader's order to start an election at once, which is how it transfers leadership.
     TimeoutNow,
-    /// A request for the commit index.
+    /// A request for the leader's commit index, which a member must apply before it serves a
+    /// linearizable read.
     ReadIndex,
-    /// From the leader: the commit index.
+    /// The leader's response to `ReadIndex`, with the commit index that a linearizable read must
+    /// wait for.
     ReadIndexResponse,
-    /// A check whether a candidate would get a vote, before its term is raised.
+    /// From a would-be candidate: asks whether it would get the vote, before it increments its
+    /// term.
     PreVote,
     /// The response to [`RaftKind::PreVote`].
     PreVoteResponse,
@@ -90,13 +94,14 @@ pub struct RaftMessage {
     pub log_term: u64,
     /// The index of a log entry; its meaning depends on the kind.
     pub index: u64,
-    /// Entries after `index`.
+    /// The log entries to append, starting at `index + 1`.
     pub entries: Vec<Entry>,
-    /// The sender's commit index.
+    /// The highest log index that the sender reports as committed.
     pub commit: u64,
     /// The term of the entry at `commit`.
     pub commit_term: u64,
-    /// In a response: whether the request is rejected. In a heartbeat: whether the leader rejects reads and writes.
+    /// In a response: whether the request is rejected. In a heartbeat: whether the leader refuses
+    /// reads and writes, because it lacks a quorum while initial voters have not joined.
     pub reject: bool,
     /// In a rejected append: the highest index at which the follower's log may match the leader's.
     pub reject_hint: u64,
@@ -104,7 +109,7 @@ pub struct RaftMessage {
     pub request_snapshot: u64,
     /// Opaque bytes that match a response to its request.
     pub context: Bytes,
-    /// For [`RaftKind::Snapshot`]: index, term and configuration.
+    /// The snapshot's index, term and Raft configuration. Set only for [`RaftKind::Snapshot`].
     pub snapshot: Option<SnapshotMeta>,
     /// For [`RaftKind::Heartbeat`]: the leader's reading of the cluster's clock.
     pub clock: Option<ClusterTime>,

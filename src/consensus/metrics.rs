@@ -8,10 +8,10 @@ use super::operation_counts::OperationCounts;
 use crate::metrics::{Histogram, Longest, Number};
 use crate::wal::{Presence, Vanished};
 
-/// The duration from which applying a batch is counted and logged as slow.
+/// The threshold at which applying a batch of log entries is counted and logged as slow.
 pub(super) const SLOW_APPLY: Duration = Duration::from_millis(50);
 
-/// The duration from which a WAL write is logged as slow.
+/// The threshold at which a WAL write is logged as slow.
 pub(super) const SLOW_WRITE: Duration = Duration::from_millis(100);
 
 /// Minimum interval between two rate-limited warnings of the same kind.
@@ -29,13 +29,13 @@ pub struct Metrics {
     pub committed: Number,
     /// Writes that were refused because they were not applied in time.
     pub failed_writes: Number,
-    /// Watches that wait for an event.
+    /// Number of v2 watches that are currently waiting for an event.
     pub watches: Number,
     /// Watches that were ended because their client read too slowly.
     pub lagged_watches: Number,
     /// Time to apply a batch of entries.
     pub applies: Histogram,
-    /// Number of batches that took longer than 50 ms.
+    /// The number of batches of log entries that took longer than 50 ms to apply.
     pub slow_applies: Number,
     /// Duration of a write to the log, its sync included.
     pub log_writes: Histogram,
@@ -49,7 +49,7 @@ pub struct Metrics {
     pub snapshots: Histogram,
     /// The size of the last written snapshot, in bytes.
     pub snapshot_bytes: Number,
-    /// Snapshots that could not be written.
+    /// The number of failed attempts to write a snapshot, for example on a full disk.
     pub failed_snapshots: Number,
     pub(crate) operations: OperationCounts,
     /// Reads that timed out although there was a leader.
@@ -60,9 +60,11 @@ pub struct Metrics {
     pub(crate) late_heartbeats: Number,
     /// The time of the last tick, if this member sent heartbeats as leader in that tick. Encoded by [`encode_time`].
     led_at: Number,
-    /// When the oldest write that is not on disk was queued, in nanoseconds plus one; 0 if all are on disk.
+    /// The time at which the oldest unsynced write was queued, if there is one. Encoded by
+    /// `encode_time`.
     unsynced_since: Number,
-    /// Since when the leader has lacked a quorum because initial voters have not joined. Encoded by [`encode_time`].
+    /// The time since which the leader has lacked a quorum because too few of the cluster's initial
+    /// voters have joined. Encoded by [`encode_time`].
     quorum_lost_since: Number,
     /// The probe that detects a moved or deleted WAL. It is set when the WAL thread starts.
     log: OnceLock<Arc<Presence>>,
@@ -95,8 +97,8 @@ impl Metrics {
         tokio::time::timeout(LOOKUP_TIMEOUT, checking).await.ok()?
     }
 
-    /// Records a tick, and counts a late heartbeat per follower if the tick is overdue. `followers` is 0 unless this member
-    /// leads.
+    /// Records a Raft tick. If the tick is overdue, counts one late heartbeat for each follower.
+    /// `followers` is 0 unless this member is the leader.
     pub(super) fn record_tick(&self, followers: usize, interval: Duration, now: Duration) {
         let last = self.led_at.get().checked_sub(1).map(Duration::from_nanos);
         if last.is_some_and(|last| now > last + 2 * interval) {
@@ -116,8 +118,8 @@ impl Metrics {
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns when the leader lost its quorum because initial voters have not joined, or `None` if
-    /// that is not the case now.
+    /// Returns the time since which the leader has lacked a quorum because some initial voters have
+    /// not joined. Returns `None` if it does not lack a quorum for that reason.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)
@@ -148,7 +150,8 @@ pub(super) struct LineLimit {
 }
 
 impl LineLimit {
-    /// Returns `None` if a line must be suppressed at `now`, and otherwise the number of lines suppressed since the last one.
+    /// Decides whether a line may be logged at `now`. If so, returns the number of lines suppressed
+    /// since the last logged line.
     pub(super) fn allow(&mut self, now: Duration) -> Option<u64> {
         if self
             .last

@@ -1,9 +1,10 @@
-//! Raft, and the one task that runs it.
+//! Runs Raft in a single task, called the driver.
 //!
-//! This level is the interface: [`Handle`] for requests, `DriverInput` for the driver, [`AppliedState`] for readers.
+//! Other modules send requests through a [`Handle`], and read the store through [`AppliedState`].
+//! The driver receives its work as `DriverInput`s.
 //!
 //! - `core`: the Raft logic, without I/O.
-//! - `pending`: requests and work that wait.
+//! - `pending`: requests and work that have not completed yet.
 //! - `driver`: the task that runs the core, and the WAL thread.
 //! - `adapter`: glue for the raft crate, whose types stay inside this module.
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::metrics::{Histogram, Number, Sample};
 use crate::store::mvcc::{Op, OpResult, Operation};
 
-/// etcd's names of the operations that are timed.
+/// The v3 operations whose duration is measured, under the names that etcd uses.
 const TIMED: [&str; 6] = [
     "Put",
     "DeleteRange",
@@ -27,7 +27,8 @@ pub(super) struct ApplyTimer {
 }
 
 impl ApplyTimer {
-    /// Returns the start time, or `None` if this put reuses the last measurement.
+    /// Starts timing `operation`. Returns `None` for most puts, which reuse the last measured
+    /// duration to avoid reading the clock.
     pub(super) fn start(&mut self, operation: &Operation) -> Option<Instant> {
         if self.puts_to_skip > 0 && matches!(operation, Operation::Kv(Op::Put(_))) {
             self.puts_to_skip -= 1;
@@ -36,7 +37,8 @@ impl ApplyTimer {
         Some(Instant::now())
     }
 
-    /// Returns the duration to record for the operation.
+    /// Returns how long the operation took. For a put that was not timed (`started` is `None`),
+    /// returns the duration of the last timed put.
     pub(super) fn stop(&mut self, operation: &Operation, started: Option<Instant>) -> Duration {
         let Some(started) = started else {
             return self.last_put;
@@ -84,7 +86,6 @@ impl OperationCounts {
         1
     }
 
-    /// Records the time that it took to apply an operation.
     pub(super) fn add_duration(&self, operation: &Operation, is_success: bool, took: Duration) {
         let [put, delete, txn, compact, grant, revoke] = &self.durations;
         let durations = match operation {
@@ -104,7 +105,6 @@ impl OperationCounts {
         durations[usize::from(is_success)].add(took);
     }
 
-    /// Records the time that it took to read a range.
     pub(crate) fn add_range_duration(&self, is_success: bool, took: Duration) {
         self.range_durations[usize::from(is_success)].add(took);
     }

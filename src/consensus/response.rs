@@ -8,7 +8,6 @@ use crate::store::{self, Outcome};
 /// A v2 write that was committed and applied at this member.
 #[derive(Debug)]
 pub(crate) struct V2Written {
-    /// The response of the store, or the store's error.
     pub(crate) result: Result<Outcome, store::Error>,
     /// The store index and Raft position right after the write. A retried request gets the store index of the original.
     pub(crate) position: Position,
@@ -24,7 +23,7 @@ pub struct V3Written {
     pub result: Result<Reply, mvcc::Error>,
     /// The revision right after the command.
     pub revision: Revision,
-    /// This member's term.
+    /// This member's Raft term, for the header of the v3 response.
     pub term: u64,
 }
 
@@ -79,29 +78,33 @@ impl Response {
     }
 }
 
-/// The indices of store and log that the headers `X-Etcd-Index`, `X-Raft-Index` and `X-Raft-Term` carry.
+/// The store index, Raft index and Raft term, as sent in the headers `X-Etcd-Index`, `X-Raft-Index`
+/// and `X-Raft-Term`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// The v2 store's change counter, sent as `X-Etcd-Index`.
     pub index: u64,
     /// The index of the last applied entry.
     pub raft_index: u64,
-    /// This member's term.
+    /// This member's Raft term, which clients see in the `X-Raft-Term` header.
     pub raft_term: u64,
 }
 
-/// The reason why a request failed before the store could process it.
+/// The reason why a request got no result from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refused {
-    /// No leader was known before the request timed out. A write was not applied and will not be.
+    /// No leader was known before the request timed out. If the request is a write, it will never
+    /// be applied.
     NoLeader,
-    /// The request was sent to a leader and not applied here in time. A write may still be applied.
+    /// The request was sent to a leader, but timed out before this member applied it. A write may
+    /// still take effect.
     Unanswered,
-    /// The request was sent to a leader, and this member's disk did not respond in time. A write may be applied.
+    /// The request was sent to a leader, but this member's disk did not respond in time. A write
+    /// may still be applied.
     DiskStalled,
     /// The disk of this member is full. The command was not sent to a leader, and will not be applied.
     DiskFull,
-    /// The bound on pending writes is reached. Nothing was done.
+    /// This member already has the maximum number of pending writes. The request had no effect.
     Busy,
     /// This member is stopping. A write that was already sent to a leader may still be applied.
     Stopping,

@@ -11,7 +11,8 @@ pub(super) const HEARTBEAT_TICKS: u32 = 50;
 /// Maximum bytes of entries in one append to a peer, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// Number of appends in flight to a follower that is far behind. `core/pipeline.rs` allows more for other followers.
+/// Maximum number of unacknowledged appends to a follower that is far behind. `core/pipeline.rs`
+/// raises the limit for followers that keep up.
 pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
 /// Number of bytes that may be proposed and uncommitted; beyond that, proposals wait.
@@ -31,9 +32,9 @@ pub(crate) fn scale_timeout(base: Duration, election_timeout: Duration) -> Durat
 /// The consensus settings of one member.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The id of the member's cluster.
+    /// The id that all members share, and that distinguishes their cluster from others.
     pub cluster: ClusterId,
-    /// The id of this member.
+    /// The id of this member, which is also its Raft node id.
     pub member: MemberId,
     /// The number of times that the data directory was opened, which makes command ids unique across restarts.
     pub boot: u32,
@@ -96,7 +97,7 @@ impl Settings {
         self
     }
 
-    /// Returns the first sequence number for the commands and reads of this run.
+    /// Returns the first sequence number for commands and reads after this start of the member.
     pub(super) fn first_id(&self) -> u64 {
         (u64::from(self.boot) << 40) + self.first_number
     }
@@ -141,7 +142,8 @@ impl Settings {
             batch_append: false,
             // Avoid `LeaseBased`, because a paused process would resume serving reads under an expired lease.
             read_only_option: raft::ReadOnlyOption::Safe,
-            // Skip the broadcast, because `core/commit_notifier.rs` notifies followers with fewer messages.
+            // Do not broadcast each new commit index, because `core/commit_notifier.rs` notifies
+            // followers with fewer messages.
             skip_bcast_commit: true,
             ..Default::default()
         }

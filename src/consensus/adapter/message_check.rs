@@ -8,8 +8,11 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::codec;
 use crate::wal::Configuration;
 
-/// Maximum amount by which a message's term may exceed the local term: 19 days of ten elections a second. Terms never
-/// decrease, so without a limit one message with the highest term would prevent all further elections.
+/// The maximum amount by which a message's term may exceed the local term. Even at ten elections a
+/// second, such a gap would take 19 days to arise.
+///
+/// Terms never decrease, so without a limit one message with the largest possible term would
+/// prevent all further elections.
 const TERM_JUMP_MAX: u64 = 1 << 24;
 
 /// The term and log position of this member.
@@ -21,7 +24,7 @@ pub(crate) struct LocalLogState {
     pub(crate) committed: (u64, u64),
 }
 
-/// The reason why a message is impossible.
+/// The reason why a peer's message is dropped before it reaches the raft crate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidMessage {
     /// The message's term is more than [`TERM_JUMP_MAX`] above this member's.
@@ -34,7 +37,6 @@ pub(crate) enum InvalidMessage {
          data directory"
     )]
     ReplacesCommitted,
-    /// A follower acknowledges entries beyond the end of its leader's log.
     #[error("it confirms entries that this leader does not have")]
     ConfirmedAboveLast,
     /// A snapshot carries an invalid Raft configuration, for example one without voters.
@@ -58,7 +60,8 @@ pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(
     }
 
     match message.kind {
-        // Report a conflict only for a current leader, because Raft ignores appends of earlier terms.
+        // Report a conflict only if the sender's term is not outdated, because Raft ignores appends
+        // from earlier terms anyway.
         RaftKind::Append
             if message.term >= log_state.term && replaces_committed(message, log_state) =>
         {

@@ -16,7 +16,7 @@ use crate::wal::{HardState, SnapshotMeta};
 /// dropped, oldest first.
 const TRAILING_BYTES_MAX: u64 = 16 << 20;
 
-/// Capacity, in entries, up to which the log's buffer is never shrunk.
+/// The capacity, in entries, above which the log's buffer may be shrunk to free memory.
 const SPARE_ENTRIES_MAX: usize = 8192;
 
 /// The in-memory tail of the Raft log, which serves as the raft crate's storage.
@@ -24,7 +24,8 @@ pub(crate) struct RaftLog {
     /// The index and term of the entry that precedes `entries`.
     before: (u64, u64),
     entries: VecDeque<Entry>,
-    /// The latest snapshot that is durable here; sent to a follower that is too far behind.
+    /// The latest snapshot that is synced to this member's disk. It is sent to followers that are
+    /// too far behind.
     snapshot: SnapshotMeta,
     /// The state the raft crate starts from.
     initial: RaftState,
@@ -109,7 +110,8 @@ impl RaftLog {
         }
     }
 
-    /// Drops the entries up to `index`, which must be applied. A follower that still needs one gets a new snapshot instead.
+    /// Drops the entries up to `index`, which must already have been applied. A follower that still
+    /// needs a dropped entry gets a new snapshot instead.
     pub(crate) fn forget(&mut self, index: u64) {
         while let Some(entry) = self.entries.pop_front_if(|entry| entry.index <= index) {
             self.before = (entry.index, entry.term);
@@ -122,7 +124,8 @@ impl RaftLog {
         }
     }
 
-    /// Returns the index up to which a follower may drop applied entries, keeping a tail limited in count and size.
+    /// Returns the index up to which a follower may drop applied entries from memory. The newest
+    /// entries are kept, within the limits `trailing_entries` and `TRAILING_BYTES_MAX`.
     pub(crate) fn before_trailing(&self, applied: u64) -> u64 {
         let mut bytes = self.bytes;
         let excess = self.entries.iter().take_while(|entry| {
@@ -135,7 +138,7 @@ impl RaftLog {
         by_size.max(applied.saturating_sub(self.trailing_entries))
     }
 
-    /// Returns the latest snapshot that is durable here.
+    /// Returns the metadata of the latest snapshot that is synced to this member's disk.
     pub(crate) fn snapshot_meta(&self) -> &SnapshotMeta {
         &self.snapshot
     }
@@ -144,7 +147,8 @@ impl RaftLog {
         self.entries.iter().filter(move |entry| entry.index > index)
     }
 
-    /// Returns whether a follower needs a newer snapshot than [`RaftLog::snapshot_meta`]; resets the flag.
+    /// Returns whether a follower has needed a newer snapshot than [`RaftLog::snapshot_meta`] since
+    /// the last call.
     pub(crate) fn take_newer_wanted(&self) -> bool {
         self.newer_wanted.take()
     }
@@ -153,7 +157,8 @@ impl RaftLog {
         self.before.0 + self.entries.len() as u64
     }
 
-    /// Returns the offset of the entry `index` in `entries`. Precondition: `index` is above `before`.
+    /// Returns the position in `entries` of the entry with log index `index`. `index` must be
+    /// greater than `self.before.0`, the index that precedes the first entry.
     fn offset(&self, index: u64) -> usize {
         usize::try_from(index - self.before.0 - 1).unwrap_or(usize::MAX)
     }

@@ -24,7 +24,7 @@ const DIFFERENCE_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct OwnAlarms {
     /// The alarm changes that were last proposed, kept to avoid duplicate proposals.
     sent: Option<Sent>,
-    /// Whether the alarm CORRUPT was active at the last check.
+    /// Whether the `CORRUPT` alarm was active at the last check.
     was_corrupt: bool,
     difference: Difference,
     /// The time of the last leadership transfer because the disk is full.
@@ -42,7 +42,7 @@ struct Sent {
 #[derive(Default)]
 struct Difference {
     since: Option<Duration>,
-    /// Whether an earlier difference was cleared by a later comparison.
+    /// Whether the hashes match again after an earlier mismatch, so that the CORRUPT alarm may end.
     is_over: bool,
 }
 
@@ -73,7 +73,8 @@ impl Core {
         let is_active = |alarm| active.contains(&alarm);
 
         if self.alarms.was_corrupt && !is_active(Alarm::Corrupt) {
-            // Clear the flag, because an operator has ended the alarm. The next hash comparison sets it again if needed.
+            // Clear `diverged`, because an operator has ended the CORRUPT alarm. The next hash
+            // comparison sets it again if the stores still differ.
             self.raft_status.diverged = false;
         }
         self.alarms.was_corrupt = is_active(Alarm::Corrupt);
@@ -101,7 +102,8 @@ impl Core {
     /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // Forget the last proposal, so that an alarm that an operator ends can be raised again at once.
+            // Forget the last proposal. If an operator clears the alarm, this member can then raise
+            // it again at once.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {
@@ -161,13 +163,14 @@ impl Core {
             full.map(|(member, _)| member.get()).collect()
         });
 
-        // Record the time only if a transfer is under way, so that the next tick retries when no voter qualified.
+        // Record the time, which delays the next attempt, only if a transfer is under way. If no
+        // voter can take over, the next tick then tries again.
         if self.transfer_leadership_if(|id, _| !full.contains(&id)) {
             self.alarms.transferred = Some(now);
         }
     }
 
-    /// Returns the refusal for a client's write if the disk is too full to accept it.
+    /// Returns `Refused::DiskFull` if the disk is too full to accept the client write `command`.
     pub(super) fn refusal_of(&self, command: &[u8]) -> Option<Refused> {
         let is_refused =
             self.is_disk_full() && (codec::needs_space(command) || !self.has_log_space(0));

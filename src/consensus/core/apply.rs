@@ -45,7 +45,7 @@ pub(crate) struct Applier {
 pub(crate) struct ApplyOutcome {
     /// Bytes of the entries' payloads.
     pub(crate) bytes: u64,
-    /// Whether the members or the configuration changed.
+    /// Whether the member list or the Raft configuration (voters and learners) changed.
     pub(crate) members_changed: bool,
     /// The log index and store hash of the batch's last hash checkpoint, if any. Members compare
     /// these hashes to detect divergence.
@@ -178,7 +178,7 @@ impl Applier {
         self.subscriptions.remove_all();
     }
 
-    /// Starts a v2 watch at index `since`, or at the next event.
+    /// Starts a v2 watch at index `since`, or at the next event if `since` is `None`.
     pub(crate) fn watch(
         &mut self,
         interest: Interest,
@@ -204,7 +204,6 @@ impl Applier {
         self.subscriptions.continue_delivery(delivery);
     }
 
-    /// Returns the index of the last applied entry.
     pub(crate) fn applied_index(&self) -> u64 {
         self.applied_index
     }
@@ -274,7 +273,8 @@ impl Applier {
         expect_valid(codec::decode_entry(&stamped), entry.index)
     }
 
-    /// Applies a command to the store, and keeps the response if the write is pending at this member.
+    /// Applies a command to the store. If a client of this member is waiting for the write, keeps
+    /// the response to send to that client.
     fn apply_command(
         &mut self,
         store: &mut Store,
@@ -376,8 +376,9 @@ impl Applier {
             return;
         }
 
-        // Send responses first, because an event may have thousands of watchers. The order is safe:
-        // watches are registered on this thread, so none can start between the two steps.
+        // Send responses before events, because delivering an event to thousands of watchers would
+        // delay them. A client cannot start a watch between the two steps, because this same thread
+        // registers watches.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });
@@ -385,8 +386,10 @@ impl Applier {
     }
 }
 
-/// Steps down after this member's removal. The raft crate does not support a leader that is not in its configuration, so one
-/// of the remaining voters is asked to campaign. This member still votes: the others may not have applied its removal yet.
+/// Gives up leadership after this member's removal, because the raft crate does not support a
+/// leader outside its configuration. Asks a remaining voter to campaign.
+///
+/// This member keeps voting, because the others may not have applied its removal yet.
 fn step_down(raft: &mut RawNode<RaftLog>) {
     let raft = &mut raft.raft;
     if raft.state != StateRole::Leader {

@@ -11,7 +11,8 @@ use crate::store::ClusterTime;
 /// That is well above the drift between two hardware clocks.
 const SETBACK_DIVISOR: u32 = 1_000;
 
-/// A reading of the cluster's clock that advances with this member's monotonic time.
+/// This member's estimate of the cluster clock: a past reading, plus the local monotonic time that
+/// has elapsed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
     reading: ClusterTime,
@@ -21,7 +22,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Creates a clock that reads `reading` at the time `now`.
+    /// Creates a clock that shows the cluster time `reading` at the local time `now`.
     pub fn new(reading: ClusterTime, now: Duration) -> Self {
         Self {
             reading,
@@ -30,7 +31,7 @@ impl Clock {
         }
     }
 
-    /// Returns the reading at the time `now`.
+    /// Returns the cluster time that corresponds to the local time `now`.
     pub fn read(&self, now: Duration) -> ClusterTime {
         self.reading.plus(now.saturating_sub(self.taken))
     }
@@ -71,7 +72,8 @@ impl Clock {
         };
     }
 
-    /// Records that this member leads in `term`, so that readings of earlier leaders are ignored.
+    /// Records that this member is the leader in `term`, so that timestamps from earlier leaders
+    /// are ignored.
     pub fn lead(&mut self, term: u64) {
         self.term = term;
     }

@@ -1,7 +1,8 @@
-//! Commit notifications from the leader to its followers.
+//! Notifies followers of the leader's commit index.
 //!
-//! Every append carries the commit index, so the leader waits briefly for the next append: a separate notification costs two
-//! messages per write and follower. Only a follower whose clients wait for the commit is notified at once.
+//! A separate notification costs two messages per write and follower. The leader therefore waits
+//! briefly for the next append, which carries the commit index anyway. A follower is notified at
+//! once only if its clients are waiting for the commit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,12 +14,12 @@ use super::Core;
 /// Maximum time to wait for an append on which to piggyback a new commit index.
 const DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// The commit index sent to each follower.
+/// The leader's state for deciding when to tell each follower about a new commit index.
 #[derive(Default)]
 pub(super) struct CommitNotifier {
     /// The notification state of each follower, by member id.
     followers: BTreeMap<u64, SentCommit>,
-    /// The deadline for notifying the followers that lack the commit index.
+    /// The deadline for sending the latest commit index to the followers that do not have it yet.
     due: Option<Duration>,
 }
 
@@ -31,7 +32,8 @@ struct SentCommit {
 }
 
 impl CommitNotifier {
-    /// Records that a client of this follower waits until the entry `index` is applied there.
+    /// Records that a client of `follower` is waiting for that follower to apply the log entry at
+    /// `index`.
     pub(super) fn awaits(&mut self, follower: u64, index: u64) {
         let told = self.followers.entry(follower).or_default();
         told.awaited = told.awaited.max(index);
@@ -82,8 +84,8 @@ impl CommitNotifier {
 }
 
 impl Core {
-    /// Sends the commit index to the followers whose notification is due. A follower whose appends are paused learns it from
-    /// the next heartbeat.
+    /// Sends the commit index to the followers whose notification is due. If replication to a
+    /// follower is paused, that follower gets the index with the next heartbeat.
     pub(super) fn notify_commit(&mut self, now: Duration) {
         if !self.leads() {
             self.commit_notifier = CommitNotifier::default();

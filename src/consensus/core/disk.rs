@@ -24,7 +24,8 @@ pub(super) struct DiskWatch {
     commit_written: u64,
     /// The sequence number of the last WAL write, and the time at which it was queued.
     last_write: (u64, Duration),
-    /// Whether the commit index needs a write of its own, because the log is idle.
+    /// Whether the commit index needs a separate WAL write, because there are no new entries to
+    /// write it with.
     is_commit_due: bool,
     /// Whether the kernel reports that I/O requests to the disk do not complete.
     is_stuck: bool,
@@ -108,7 +109,8 @@ impl Core {
         self.disk.is_stuck = is_stuck;
     }
 
-    /// Records the bytes still available for entries on a full disk. `None` means that the disk is not full.
+    /// Records how many bytes are left for log entries while the disk is nearly full. `None` means
+    /// that the disk has enough space.
     pub fn log_space(&mut self, left: Option<u64>) {
         self.disk.space = left;
         if left.is_some() {
@@ -116,7 +118,6 @@ impl Core {
         }
     }
 
-    /// Returns whether the disk is full.
     pub(super) fn is_disk_full(&self) -> bool {
         self.disk.space.is_some()
     }
@@ -138,7 +139,8 @@ impl Core {
         {}
     }
 
-    /// Records that a write is queued.
+    /// Records the size and time of a WAL write that is queued but not yet synced. `number` is the
+    /// write's sequence number.
     pub(super) fn record_write(&mut self, number: u64, batch: &Batch, now: Duration) {
         let frames = batch.entries.len() as u64 * ENTRY_FRAME_BYTES;
         let bytes = batch.entry_bytes() as u64 + frames + RECORD_BYTES;
@@ -149,19 +151,21 @@ impl Core {
         self.disk.is_commit_due = false;
     }
 
-    /// Returns whether [`Core::write_commit`] has something to write.
+    /// Returns whether the commit index or a pending compaction is due to be written to the WAL by
+    /// [`Core::write_commit`].
     pub(super) fn is_commit_due(&self) -> bool {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a WAL write with the commit index and any pending compaction, if one is due. It is due once the log is idle,
-    /// or at once for a compaction on a full disk.
+    /// Returns a WAL write that records the commit index and any pending compaction. Returns `None`
+    /// until the log is idle, unless the disk is full and a compaction is pending.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;
         }
 
-        // Reuse the last write's number, because this write belongs to no new `Ready`.
+        // Reuse the last write's number. Writes are numbered by the raft crate's `Ready` batches,
+        // and this write does not come from a new batch.
         let (number, _) = self.disk.last_write;
         let batch = Batch {
             hard_state: Some(self.hard_state),

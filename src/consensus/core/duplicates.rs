@@ -1,5 +1,5 @@
-//! Deduplication of forwarded writes. The store applies a retry only once anyway, but appending it would add load to a slow
-//! cluster.
+//! Keeps retries of forwarded writes out of the Raft log. The store would skip the duplicates
+//! anyway, but replicating them would add load to a cluster that is already slow.
 
 use std::collections::BTreeSet;
 
@@ -19,16 +19,18 @@ impl Core {
         let known = self.last_forwarded.get(&from).copied();
         let mut last = sequences().max().max(known);
 
-        // Search the log only if a duplicate is possible. Either a sequence number is not above the
-        // highest one seen, or this is the follower's first batch in this term and an earlier
-        // leader may have appended it.
+        // Search the log only in the two cases in which a duplicate is possible:
+        //
+        // - This is the follower's first batch in this term, so an earlier leader may have appended
+        //   it.
+        // - A sequence number is not above the highest number seen from this follower.
         if known.is_none() || sequences().min() <= known {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Drop applied commands only from cluster version 4 on. A follower on an older
-                // release responds to its client only when it sees the log entry, and a snapshot
-                // may have made it skip the first copy.
+                // Below cluster version 4, keep duplicates of applied commands. A follower on an
+                // older release responds to its client only when it sees the command in the log. If
+                // it received a snapshot in place of the first entry, it needs the duplicate.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {

@@ -16,7 +16,8 @@ impl Core {
     /// Campaigns at once if this member is the only voter: waiting for an election timeout is not necessary.
     pub fn campaign_if_alone(&mut self) {
         if self.applier.configuration().voters == [self.settings.member.get()] {
-            // Ignore a failure: it means that entries must be applied first, and the election timeout then starts a campaign.
+            // Ignore a failure, which means that committed entries must be applied first. The
+            // member then campaigns after the election timeout instead.
             let _ = self.raft.campaign();
         }
     }
@@ -36,7 +37,8 @@ impl Core {
         }
     }
 
-    /// Runs the Raft ticks that are due at a non-leader. This starts a campaign if the election timeout has expired.
+    /// Runs the Raft ticks that are due, unless this member is the leader. Starts an election if
+    /// the election timeout has expired.
     pub fn pass_time(&mut self, now: Duration) {
         let tick = self.settings.raft_tick();
         // Cap the elapsed time, so that a paused process reads the leader's queued messages before it campaigns.
@@ -59,9 +61,11 @@ impl Core {
         }
     }
 
-    /// Advances the election timer of a member that may not campaign. Always returns false, meaning that no campaign
-    /// started. The timer must keep running, because the raft crate ignores vote requests until the old leader has timed
-    /// out.
+    /// Advances the election timer of a member that may not start an election. Always returns
+    /// false, meaning that no election started.
+    ///
+    /// The timer must keep running, because the raft crate ignores vote requests until the old
+    /// leader has timed out.
     fn tick_without_campaign(&mut self) -> bool {
         let raft = &mut self.raft.raft;
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
@@ -99,8 +103,8 @@ impl Core {
             return true;
         }
 
-        // In a tie, ignore the rival for only half an election timeout, so that the rival can still
-        // win if this member's campaign stalls.
+        // If both logs are equal, ignore the other candidate's request, but only for half an
+        // election timeout. That candidate can then still win if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 

@@ -7,7 +7,8 @@ use tracing::error;
 
 use crate::cluster::MemberId;
 
-/// Maximum length of each list of recent hashes: this member's, and the list shared by all other members.
+/// The maximum number of recent store hashes kept for this member. The same limit applies to the
+/// hashes of all other members combined.
 const HASHES_MAX: usize = 32;
 
 /// The result of comparing this member's store hash with those of the other members.
@@ -22,7 +23,7 @@ pub(crate) enum Agreement {
     Damaged,
 }
 
-/// The latest hashes of this member and of the others.
+/// The recent store hashes of all members, which are compared to detect divergence.
 #[derive(Default)]
 pub(crate) struct Hashes {
     /// This member's recent hashes, as (log index, hash).
@@ -33,7 +34,8 @@ pub(crate) struct Hashes {
 }
 
 impl Hashes {
-    /// Records this member's hash at `index`, and returns the new verdict. `members` is the size of the cluster.
+    /// Records this member's store hash at `index`, and returns whether its store agrees with those
+    /// of the other members. `members` is the size of the cluster.
     pub(crate) fn add_own(&mut self, index: u64, hash: u64, members: usize) -> Agreement {
         // Finalize the previous comparison, because hashes that are still missing by now will not arrive.
         if let Some((last, own)) = self.own.back().copied() {
@@ -67,8 +69,9 @@ impl Hashes {
         self.agreement
     }
 
-    /// Updates the verdict from the hashes at `index`. `members` is the cluster size, and `is_last` means that no more hashes
-    /// are expected.
+    /// Updates `agreement` by comparing this member's hash `own` with the other members' hashes at
+    /// `index`. `members` is the cluster size, and `is_last` means that no more hashes are
+    /// expected.
     fn conclude(&mut self, index: u64, own: u64, members: usize, is_last: bool) {
         let majority = members / 2 + 1;
         let at_index = self.others.iter().filter(|(_, at, _)| *at == index);

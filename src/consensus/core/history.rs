@@ -9,20 +9,23 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// Divisor of the quota that gives the minimum history size worth compacting for space. The minimum
-/// is capped at half of `LAG_BYTES`. Without it, a nearly full store would be compacted after every
-/// write.
+/// The divisor for the smallest history that is compacted to free space: `min(quota /
+/// QUOTA_SHARE_MIN, LAG_BYTES / 2)` bytes. Without this minimum, a nearly full store would be
+/// compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// Bytes of old versions that are exempt from the quota alarm, because writes continue while a compaction is pending. The
-/// exemption is limited, because a leader with different settings may never compact.
+/// Bytes of old key versions that do not count towards the quota alarm. This leaves room for the
+/// writes that arrive while a compaction is pending. The allowance is limited, because a leader
+/// with different settings may never compact.
 const LAG_BYTES: usize = 64 << 20;
 
-/// Bytes of old versions above which a compaction is proposed without waiting for the next heartbeat.
+/// The total size of old key versions above which the leader proposes a compaction at once, instead
+/// of at the next heartbeat.
 const URGENT_BYTES: usize = LAG_BYTES / 4;
 
 impl Core {
-    /// Sets whether the operator has configured a retention, which disables the automatic compactions of this module.
+    /// Records whether the operator has configured a retention for the v3 history. If so, this
+    /// module does not compact automatically.
     pub(crate) fn keep_history(&mut self, is_kept: bool) {
         self.keeps_history = is_kept;
     }
@@ -71,9 +74,9 @@ impl Core {
         }
     }
 
-    /// Returns how many `Maintain` entries to propose. Each frees a bounded number of compacted
-    /// versions. To keep up with any write rate, the count covers twice as many versions as were
-    /// written since the previous proposal.
+    /// Returns how many `Maintain` entries to propose. Each entry frees a limited number of
+    /// compacted key versions. To keep up with any write rate, the entries together can free twice
+    /// as many versions as were written since the previous proposal.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
@@ -87,8 +90,9 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Returns the store size to compare with the quota. Up to [`LAG_BYTES`] of old versions are exempt, except at a leader
-    /// with a configured retention.
+    /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3
+    /// versions, which automatic compaction may be about to free. A leader with a configured
+    /// history retention excludes nothing.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };

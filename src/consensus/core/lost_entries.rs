@@ -1,9 +1,11 @@
 //! Detects and recovers log entries that this member acknowledged and then lost, because its disk
 //! was damaged or replaced by an older copy.
 //!
-//! A member cannot tell by itself that its log was truncated. It finds out from the commit index in
-//! heartbeats and vote messages. If its log ends before that index, it neither campaigns nor votes
-//! for a candidate with an incomplete log, because such a leader would lose acknowledged writes.
+//! A member cannot tell by itself that its log was truncated. It finds out when a heartbeat or vote
+//! message carries a commit index beyond the end of its log. The member then does not campaign, and
+//! does not vote for a candidate that also lacks entries. A leader with an incomplete log would
+//! lose acknowledged writes.
+//!
 //! The current leader resends the missing entries.
 
 use std::time::Duration;
@@ -15,8 +17,9 @@ use super::Core;
 use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 
-/// Election timeouts for which a member abstains after finding a torn record at the end of its log. This gives the other
-/// members time to reveal whether the record was acknowledged.
+/// The number of election timeouts for which a member stays out of elections after finding a partly
+/// written record at the end of its log. The delay gives it time to learn from other members
+/// whether it had acknowledged that record.
 const ABSTENTION_TIMEOUTS: u32 = 3;
 
 /// Time without a leader before missing entries are first logged.
@@ -27,17 +30,20 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// What peers have reported as committed, used to detect entries missing from the local log.
 #[derive(Default)]
 pub(super) struct KnownEntries {
-    /// The term and index of the last entry known to be committed. If the entry was lost here, the term is a lower bound.
+    /// The term and index of the last entry known to be committed. If this member's log has lost
+    /// that entry, the term is only a lower bound.
     committed: (u64, u64),
     /// The time until which this member does not vote.
     abstains_until: Duration,
-    /// The time of the next log line about missing entries, while there is no leader.
+    /// The time at which to next log that entries are missing. They are logged only while there is
+    /// no leader.
     report_at: Option<Duration>,
 }
 
 impl Core {
-    /// Delays this member's first vote, because its WAL ended in a torn record that it may have acknowledged. A sole voter
-    /// does not wait, because no peer could report lost entries to it.
+    /// Delays this member's first vote after a torn record was found at the end of its WAL. The
+    /// member may have acknowledged that record, so its peers need time to report what was
+    /// committed. A sole voter does not wait.
     pub(super) fn abstain_for_now(&mut self, now: Duration) {
         if self.applier.configuration().voters.len() > 1 {
             let wait = self.settings.election_timeout() * ABSTENTION_TIMEOUTS;
@@ -45,7 +51,8 @@ impl Core {
         }
     }
 
-    /// Returns whether the log has all entries known to be committed, and this member is not abstaining.
+    /// Returns whether the log has all entries known to be committed. Returns false during the wait
+    /// after a torn WAL record, in which peers may still reveal lost entries.
     pub(super) fn is_log_whole(&self) -> bool {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
@@ -84,11 +91,13 @@ impl Core {
         (log.last_term(), log.last_index())
     }
 
-    /// Checks a message for signs of entries lost here or at the sender. Returns whether to pass it to the raft crate.
+    /// Checks a message for signs that this member or the sender has lost log entries. Returns
+    /// whether to pass the message to the raft crate.
     pub(super) fn check_for_losses(&mut self, from: MemberId, message: &mut RaftMessage) -> bool {
         match message.kind {
             RaftKind::Heartbeat => {
-                // Stop abstaining, because the leader's commit index shows whether entries were lost.
+                // Allow this member to vote again. The heartbeat carries the leader's commit index,
+                // so the member can now tell whether it has lost entries.
                 self.known_entries.abstains_until = Duration::ZERO;
                 self.report_lost_entries(from, message);
             }
@@ -115,8 +124,9 @@ impl Core {
         self.known_entries.committed = self.known_entries.committed.max(committed);
     }
 
-    /// Asks the leader to resend entries if the log ends before the heartbeat's commit index. This
-    /// proves a loss, because the leader caps that index at what this member has acknowledged.
+    /// Asks the leader to resend entries if the local log ends before the heartbeat's commit index.
+    /// The leader caps that index at what this member has acknowledged, so a shorter log means that
+    /// entries were lost.
     fn report_lost_entries(&mut self, from: MemberId, heartbeat: &mut RaftMessage) {
         let (last_term, last) = self.last_entry();
         let acknowledged = heartbeat.commit;
@@ -154,8 +164,9 @@ impl Core {
         }
     }
 
-    /// Resets the progress of a follower that lost acknowledged entries, so that they are sent again. Returns whether the
-    /// raft crate may see the rejection.
+    /// Inspects a follower's response to an append, and returns whether to pass it on to the raft
+    /// crate. If the follower has lost entries that it had acknowledged, resets its progress so
+    /// that they are sent again.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
 
@@ -187,14 +198,15 @@ impl Core {
     }
 }
 
-/// The meaning of a follower's rejection.
+/// The reason why a follower rejected an append from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rejection {
     /// An ordinary mismatch: the follower lacks the entry that precedes the append.
     Plain,
     /// The follower no longer has entries that it had acknowledged.
     Lost,
-    /// A stale rejection, overtaken by a later acknowledgement. The raft crate would needlessly resend entries.
+    /// The rejection is stale, because the follower has since acknowledged the entries. It is
+    /// dropped, so that the raft crate does not resend them.
     Late,
 }
 

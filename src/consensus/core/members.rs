@@ -16,23 +16,26 @@ use crate::consensus::change::{self, ClusterChange};
 use crate::consensus::pending::member_changes::{self, ChangeResponder, Next, not_leader};
 use crate::store::{Store, codec};
 
-/// The time between two checks whether a member is to be removed; each check removes one member at most.
+/// The interval at which the leader checks for members that have been silent for too long or exceed
+/// `activeSize`. Each check removes at most one member.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// Number of election timeouts that a member must be leaderless before it accepts a peer's report
-/// that its data directory is a copy of a running member's.
+/// The number of election timeouts for which this member must be leaderless before it believes that
+/// it is a duplicate. A peer reports a duplicate when this member runs on a copy of another running
+/// member's data directory.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// The activity of the other members, from their messages.
+/// The times from which this member judges whether the other members are alive.
 pub(super) struct PeerActivity {
     /// When each other member was last heard from.
     last_heard: BTreeMap<MemberId, Duration>,
     /// The time at which this member became leader, or at which its process last resumed from a pause if that is later.
     leads_since: Duration,
-    /// The time of the last tick.
+    /// The time of the last timer tick. A long gap between ticks shows that this process was
+    /// paused.
     last_tick: Duration,
     /// The time of the last check for a member to remove.
     last_removal_check: Duration,
@@ -42,11 +45,13 @@ pub(super) struct PeerActivity {
     /// - Storing a new URL needs a leader, and electing one may need the moved member's vote.
     /// - After an operator changes a URL, the member keeps its old address until it restarts.
     announced_urls: BTreeMap<MemberId, String>,
-    /// When this leader first saw each learner. It serves as the last contact until the learner sends a message.
+    /// The time at which this leader first saw each learner. Until a learner sends a message, its
+    /// silence is measured from this time.
     learners_since: BTreeMap<MemberId, Duration>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
-    /// The time at which this leader first tried to transfer leadership in order to be removed.
+    /// The time of this leader's first attempt to transfer leadership before its own removal from
+    /// the cluster.
     transfers_since: Option<Duration>,
 }
 
@@ -64,7 +69,7 @@ impl PeerActivity {
         }
     }
 
-    /// Records a message from another member.
+    /// Records that member `from` was last heard from at `now`.
     pub(super) fn record_message(&mut self, from: MemberId, now: Duration) {
         self.last_heard.insert(from, now);
     }
@@ -75,7 +80,8 @@ impl PeerActivity {
         (heard + period >= self.last_tick).then_some(heard)
     }
 
-    /// Records which members are learners at present.
+    /// Records when each learner was first seen, and forgets the members that are no longer
+    /// learners.
     fn record_learners(&mut self, learners: &[MemberId], now: Duration) {
         self.learners_since.retain(|id, _| learners.contains(id));
         for id in learners {
@@ -83,14 +89,15 @@ impl PeerActivity {
         }
     }
 
-    /// Returns when member `id` was last heard from. A learner that has sent nothing yet may still be starting, so the time
-    /// at which this leader first saw it is returned instead.
+    /// Returns when member `id` was last heard from. For a learner that has sent nothing yet,
+    /// returns when this leader first saw the learner, because it may still be starting.
     fn last_contact(&self, id: MemberId) -> Option<Duration> {
         let heard = self.last_heard.get(&id);
         heard.or_else(|| self.learners_since.get(&id)).copied()
     }
 
-    /// Records that this member became leader.
+    /// Resets the leader's timers and its list of silent members, after this member has won an
+    /// election.
     pub(super) fn become_leader(&mut self, now: Duration) {
         self.leads_since = now;
         self.last_removal_check = now;
@@ -98,7 +105,8 @@ impl PeerActivity {
         self.transfers_since = None;
     }
 
-    /// Records a tick. Time that passed while this process was paused does not count as silence of the others.
+    /// Records a tick. If this process was paused for longer than `gap_max`, the other members are
+    /// not considered silent during the pause.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         if now.saturating_sub(self.last_tick) > gap_max {
             self.leads_since = now;
@@ -179,9 +187,9 @@ impl Core {
         let due: Vec<MemberId> = learners.filter(is_due).collect();
 
         let voters = self.applier.configuration().voters.len();
-        // While the cluster is forming, delay promotions until they would give a majority of the
-        // initial members a vote. With fewer voters, one failure could leave the cluster leaderless
-        // and unable to admit the rest.
+        // While the cluster is forming, promote no learner until a majority of the initial members
+        // can be voters. With fewer voters, one failure could leave the cluster without a leader,
+        // and so unable to admit the remaining members.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -203,13 +211,16 @@ impl Core {
         let last = raft.raft_log.last_index();
         raft.prs().get(id.get()).is_some_and(|progress| {
             let is_near = progress.matched + self.settings.learner_lag_max >= committed;
-            // Accept a complete log in any state, because an idle follower may never enter `Replicate`.
+            // Also accept a follower that has the whole log, because an idle follower may never
+            // enter the `Replicate` state.
             is_near && (progress.state == ProgressState::Replicate || progress.matched == last)
         })
     }
 
-    /// Queues the removal of one member that is silent for too long or exceeds `activeSize`. Does nothing in a cluster formed
-    /// from etcd 3's options or data.
+    /// Queues the removal of at most one member: one that has been unreachable for too long, or a
+    /// surplus member if the cluster is larger than `activeSize`.
+    ///
+    /// Does nothing in a cluster that was created from etcd 3's options or data.
     fn remove_one_member(&mut self, now: Duration) {
         if self.applier.with_store(Store::is_etcd3) {
             return;
@@ -217,7 +228,8 @@ impl Core {
 
         let settings: Settings = self.applier.with_store(change::read_settings);
         let mut liveness = self.liveness(now);
-        // Exempt learners that an operator added: once removed, they would become standbys and rejoin as voters.
+        // Do not automatically remove learners that an operator added, because they would become
+        // standbys and then rejoin as voters.
         self.applier
             .with_store(|store| liveness.learners.retain(|id| !store.stays_learner(*id)));
 
@@ -355,7 +367,7 @@ impl Core {
         }
     }
 
-    /// Returns the members with their current peer URLs.
+    /// Returns the members. If a member has announced a peer URL, that URL replaces the stored one.
     pub(super) fn members_with_current_urls(&mut self) -> Vec<Member> {
         let mut members = self.applier.members();
         let PeerActivity {
@@ -408,11 +420,12 @@ impl Core {
         self.removed
     }
 
-    /// Returns whether to believe a report from `by` that this process duplicates a member running elsewhere. `by` must be a
-    /// voter, and this member must have been without a leader for some time.
+    /// Returns whether to believe the member `by`, which reports that another process is already
+    /// running as this member. `by` must be a voter, and this member must have been without a
+    /// leader for some time.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Require `raft_status` to show no leader too, because it may lag behind Raft. Only then is
-        // `led_since` the time at which the leader was lost.
+        // Require both Raft and `raft_status`, which may lag behind Raft, to show no leader. Until
+        // `raft_status` catches up, `led_since` is not the time at which the leader was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

@@ -1,9 +1,11 @@
 //! Prevents split brain while some of a cluster's initial voters have not joined.
 //!
-//! Raft counts only the voters that have joined. Their majority may be a minority of all initial
-//! voters, and the rest could be serving as a second cluster, or still run etcd. So each read or
-//! write waits until a majority of all initial voters, the *full quorum*, has answered a heartbeat
-//! sent after the request arrived. Admitting a missing host needs only Raft's own quorum.
+//! Raft counts only the voters that have joined, so its quorum may be a minority of the initial
+//! voters. The missing voters could be serving as a second cluster, or still be running etcd.
+//!
+//! Each read or write therefore waits for the *full quorum*: a majority of all initial voters must
+//! answer a heartbeat sent after the request arrived. Admitting a missing host needs only Raft's
+//! own quorum.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -17,17 +19,20 @@ use crate::cluster::quorum::majority;
 use crate::consensus::message::{Forwarded, RaftMessage};
 use crate::store::Store;
 
-/// The leader's state while requests need a larger quorum than Raft's, because initial voters have not joined.
+/// The leader's state while some of the cluster's initial voters have not joined. Raft does not
+/// count those voters, so requests may need a larger quorum than Raft's own.
 #[derive(Default)]
 pub(super) struct FullQuorum {
-    /// Whether too few voters have been heard from recently.
+    /// Whether the leader has recently heard from too few voters to reach this larger quorum.
     pub(super) is_lost: bool,
     /// Whether to force a new term, which resets each lease to its full TTL. Set when a lost quorum
     /// has kept clients from renewing their leases.
     needs_new_term: bool,
-    /// The voters that have responded to each pending read-index query, by its context.
+    /// The voters that have responded to each pending read-index query, keyed by the context bytes
+    /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The numbered batches of writes that wait for a read-index query to confirm the quorum.
+    /// The batches of writes that are delayed until a read-index query confirms the quorum. Each
+    /// batch's sequence number is the context of its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
     last_batch: u64,
 }
@@ -47,8 +52,9 @@ impl Core {
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
     }
 
-    /// Returns whether keys and leases may expire. While initial voters are missing, a majority of all voters must have
-    /// responded to this leader.
+    /// Returns whether keys and leases may expire. If some initial voters have not joined, this
+    /// leader needs recent responses from a majority of all voters, counting the missing voters in
+    /// the total.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);
@@ -78,7 +84,9 @@ impl Core {
             self.full_quorum.needs_new_term =
                 (self.applier).with_store(|store| store.leases().count() > 0);
         } else if self.full_quorum.needs_new_term {
-            // Force a new term to extend the leases. Each tick retries until the transfer succeeds and resets this state.
+            // Clients could not renew leases while the quorum was lost. Transfer leadership,
+            // because a new term restarts the leases' TTLs. Each tick retries until the transfer
+            // succeeds and clears `needs_new_term`.
             self.transfer_leadership();
         }
 
@@ -111,7 +119,8 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Queues the held writes for proposal, up to the batch whose number is encoded in `context`.
+    /// Queues for proposal the writes that were waiting for a quorum check. `context` encodes the
+    /// number of the last batch that the check covers.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;

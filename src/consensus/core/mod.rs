@@ -81,26 +81,32 @@ pub struct Core {
     hard_state: HardState,
     /// The entries queued for the leader's next proposal batch.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
-    /// The highest sequence number that each follower has forwarded in this term, at the leader.
+    /// The highest sequence number among the commands that each follower has forwarded in this
+    /// term. Only the leader uses it.
     last_forwarded: BTreeMap<MemberId, u64>,
     pipeline: pipeline::Pipeline,
     /// The commit index sent to each follower, if this member leads.
     commit_notifier: commit_notifier::CommitNotifier,
-    /// Messages to send with the next [`Work`], besides those of the next `Ready`.
+    /// Queued messages for peers. The next [`Work`] sends them, along with any new messages from
+    /// the raft crate.
     outgoing: Vec<Message>,
     /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
     received: Option<(SnapshotMeta, Store)>,
-    /// The `Ready` number and log index of the snapshot being installed. It counts as applied once that `Ready` is on disk.
+    /// The `Ready` number and log index of the snapshot being installed. The snapshot counts as
+    /// applied once the writes of that `Ready` are on disk.
     installing: Option<(u64, u64)>,
-    /// The timestamp of the last proposed expiry or clock entry, until that entry is applied.
+    /// The timestamp of the last proposed entry that expires keys or updates the cluster clock.
+    /// Cleared once that entry is applied.
     clock_proposed: Option<ClusterTime>,
     /// The timestamp of the last proposed v3 maintenance entry, until that entry is applied.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at which maintenance was last proposed; `None` once no maintenance is due.
+    /// The v3 revision at which this leader last proposed a maintenance entry, which frees
+    /// compacted versions. `None` while no maintenance is due.
     maintained_revision: Option<Revision>,
-    /// Whether a retention is configured for old v3 versions.
+    /// Whether an auto-compaction retention is configured. If so, the core does not compact old v3
+    /// versions on its own.
     keeps_history: bool,
-    /// The wall time at the origin of this process's monotonic time, if it is known.
+    /// The wall-clock time at which this process's monotonic clock read zero, if known.
     wall_clock: Option<WallTime>,
     peer_activity: members::PeerActivity,
     full_quorum: missing_voters::FullQuorum,
@@ -114,7 +120,7 @@ pub struct Core {
     removed: bool,
     /// The peers that have reported this member's removal.
     removal_reports: BTreeSet<MemberId>,
-    /// Whether a leader tried to replace an entry that is committed here.
+    /// Whether a leader tried to overwrite a log entry that this member has already committed.
     has_conflict: bool,
     /// The sender and defect of the last invalid message, so that repeats are not logged.
     last_refused: Option<(MemberId, InvalidMessage)>,
@@ -123,8 +129,9 @@ pub struct Core {
 }
 
 impl Core {
-    /// Starts a member at the time `now`. The store of `applied` is as of the recovered snapshot; the entries
-    /// after it are applied once they are known to be committed.
+    /// Creates the consensus state of a member that starts at the time `now`. `applied` must hold
+    /// the store from the recovered snapshot. Later log entries are applied once they are known to
+    /// be committed.
     ///
     /// # Errors
     ///
@@ -224,7 +231,8 @@ impl Core {
                 since,
                 response,
             } => {
-                // Ignore a disconnected client: dropping the response ends the watch.
+                // Ignore a send error, which means that the client has disconnected. The unsent
+                // watch is dropped, which unregisters it.
                 let _ = response.send(self.applier.watch(interest, stream, since));
             }
             DriverRequest::WatchTask(WatchTask::Remove(id)) => self.applier.unwatch(&id),
@@ -272,7 +280,8 @@ impl Core {
                     raft.kind,
                     RaftKind::VoteResponse | RaftKind::PreVoteResponse
                 );
-                // Ignore votes until the log is synced, because the raft crate panics if it wins with unsynced entries.
+                // Ignore votes until the log is synced, because the raft crate panics if a member
+                // wins an election with unsynced entries.
                 if is_vote && !self.is_log_on_disk() {
                     debug!(from = %message.from, "vote ignored, the log is not on disk");
                     return;
@@ -354,7 +363,8 @@ impl Core {
             let meta = meta.clone();
             self.step(message, now);
 
-            // Keep the store only if Raft accepted this snapshot, so that a delayed older one cannot replace the pending one.
+            // Keep the decoded store only if Raft accepted this snapshot. Otherwise an older
+            // snapshot that arrives late could replace the store that is about to be installed.
             let pending = self.raft.raft.raft_log.unstable_snapshot().as_ref();
             if pending.is_some_and(|snapshot| snapshot.get_metadata().index == meta.index) {
                 self.received = Some((meta, store));
@@ -483,8 +493,8 @@ impl Core {
         }
     }
 
-    /// Compares this member's store hash at `index` with the other members' hashes, and broadcasts
-    /// it.
+    /// Compares this member's store hash at `index` with the other members' hashes, and sends the
+    /// hash to those members.
     fn compare_store(&mut self, index: u64, hash: u64) {
         let members = self.count_members();
         let agreement = self.hashes.add_own(index, hash, members);
@@ -542,7 +552,8 @@ impl Core {
         self.applier.applied_index()
     }
 
-    /// Publishes a change of term, leader or role, and sends all pending writes again.
+    /// Checks whether the term, the leader or this member's role has changed. If so, publishes the
+    /// new status and resends all pending writes.
     fn follow_leader(&mut self, now: Duration) {
         let term = self.term();
         let leader = self.leader();

@@ -12,9 +12,9 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// Minimum number of entries in a batch for a saturated leader to delay the next batch. The leader
-/// then waits briefly for as many entries again, because the same clients are likely to send more
-/// writes.
+/// Minimum number of entries in a batch that makes a saturated leader delay the next batch. The
+/// leader waits briefly for the next batch to reach the same size, because the same clients are
+/// likely to write again.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
@@ -25,7 +25,7 @@ const LINGER_MIN: Duration = Duration::from_millis(2);
 /// Upper bound on the time for which a batch may wait for more entries.
 const LINGER_MAX: Duration = Duration::from_millis(15);
 
-/// The recent batches of this leader.
+/// The batches of log entries that this leader has recently proposed.
 #[derive(Default)]
 pub(super) struct Pipeline {
     /// The most recent batches, oldest first. `WINDOW_APPENDS` and `WINDOW_BYTES` limit them, but the newest is always kept.

@@ -61,8 +61,10 @@ impl Core {
         }
     }
 
-    /// Queues commands for proposal. If initial voters that have not joined make the quorum larger
-    /// than Raft's, holds the commands until that quorum responds.
+    /// Queues commands for proposal.
+    ///
+    /// Raft's quorum does not count initial voters that have not joined yet. If counting them gives
+    /// a larger quorum, the leader holds the commands until that many voters respond.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
             self.hold_writes(commands);
@@ -116,7 +118,7 @@ impl Core {
         }
     }
 
-    /// Proposes the queued entries as one message of the raft crate.
+    /// Proposes all queued entries to the raft crate in a single message.
     pub(super) fn propose(&mut self, now: Duration) {
         if self.proposals.is_empty() {
             return;
@@ -168,8 +170,9 @@ impl Core {
             return;
         }
 
-        // Skip the deadlines that an already proposed expiry entry covers. Handle later deadlines without waiting for that
-        // entry to be applied, which takes long if the leader's disk is stalled.
+        // Skip the deadlines for which an expiry entry has already been proposed. Do not wait for
+        // that entry to be applied before handling later deadlines, because that is slow if the
+        // leader's disk is stalled.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();

@@ -39,7 +39,8 @@ impl Core {
         can_query.then_some(due)
     }
 
-    /// Refuses reads that timed out, and measures the round trip while entries are replicated.
+    /// Refuses the reads that have timed out. If entries are being replicated, also requests a
+    /// read-index query to measure the round-trip time.
     pub(super) fn tick_reads(&mut self, now: Duration) {
         let reason = match (self.leader(), self.raft_status.disk) {
             (None, _) => Refused::NoLeader,
@@ -79,7 +80,8 @@ impl Core {
         }
     }
 
-    /// Confirms the local reads, held writes and follower queries that waited for this read-index response.
+    /// Handles the response to a read-index query. It unblocks whatever waited for the query: this
+    /// member's reads and delayed writes, and the queries of followers.
     pub(super) fn confirm_query(&mut self, state: &ReadState, now: Duration) {
         let requesters = self
             .reads

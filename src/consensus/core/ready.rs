@@ -15,8 +15,8 @@ use crate::consensus::pending::ready::PendingReady;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
-    /// Returns the next work for the driver, or `None` if there is nothing to do. Call it until it returns `None` before
-    /// passing the next input to the core.
+    /// Returns the next work for the driver, or `None` if there is nothing to do. After each input
+    /// to the core, call this repeatedly until it returns `None`.
     pub fn work(&mut self, now: Duration) -> Option<Work> {
         self.deliver();
         self.follow_leader(now);
@@ -35,7 +35,8 @@ impl Core {
             && !self.is_commit_due()
             && !self.snapshots.is_due(self.applied_index(), now)
         {
-            // Release reads last, so that the next query is sent before the woken client threads take the CPU.
+            // Respond to waiting reads last, because that wakes client threads. They could
+            // otherwise take the CPU before the next read-index query is sent.
             self.reads.release(self.applied_index());
             return None;
         }
@@ -50,9 +51,9 @@ impl Core {
         Some(work)
     }
 
-    /// Sends the responses and events of the entries just applied. Call this after dispatching Raft
-    /// messages and WAL writes, because it wakes client threads that compete for the CPU.
-    /// [`Core::work`] also delivers anything still buffered.
+    /// Sends the responses and events of the entries just applied. Dispatch Raft messages and WAL
+    /// writes first, because this call wakes client threads, which would compete with that work for
+    /// the CPU. [`Core::work`] also delivers anything still buffered.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }

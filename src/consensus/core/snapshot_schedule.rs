@@ -10,30 +10,31 @@ use crate::store::Store;
 use crate::util::backoff::Backoff;
 use crate::wal::SnapshotMeta;
 
-/// Log size in bytes that counts as enough for a snapshot, regardless of the number of entries. Only a snapshot lets the
-/// write-ahead log be truncated.
+/// The log size in bytes at which a snapshot no longer waits for the configured number of entries.
+/// This limits disk use, because the write-ahead log can be truncated only after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// Log size required for a snapshot, as a multiple of the last snapshot's size and capped at [`LOG_BYTES_MAX`]. It balances
-/// replay time at a restart against the cost of encoding the whole store.
+/// How many times larger than the last snapshot the log must grow before the next snapshot. The
+/// required log size is capped at [`LOG_BYTES_MAX`].
+///
+/// A higher factor encodes the whole store less often, but leaves more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
 
-/// Divisor of the store size that gives the limit on overwritten or deleted data on disk. The limit
-/// is at least [`LOG_BYTES_MAX`]. Reaching it triggers a snapshot, because a restart would have to
-/// load that data into memory.
+/// The divisor that limits overwritten or deleted data on disk to `store size / OBSOLETE_DIVISOR`,
+/// or to [`LOG_BYTES_MAX`] if that is larger. Reaching the limit triggers a snapshot, because a
+/// restart would have to load that data into memory.
 const OBSOLETE_DIVISOR: u64 = 5;
 
 /// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
 const SHRUNK_BYTES_MIN: u64 = 8 << 20;
 
-/// The delay between two attempts to shorten the log by a snapshot while the disk is full. New entries, such as deletes,
-/// reset it.
+/// The backoff between attempts to free space on a full disk by taking a snapshot. Any new log
+/// entry, such as a delete, resets the backoff.
 const DISK_FULL_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 
 /// The retry delay after a failed snapshot. It grows with each further failure, up to [`RETRY_PAUSE_MAX`].
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The longest retry delay after failed snapshots.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A snapshot to encode and write on a background thread.
@@ -46,9 +47,9 @@ pub struct SnapshotJob {
 
 /// The state that decides when to take a snapshot. A periodic snapshot is due in two cases:
 ///
-/// - The log has reached the configured entry count or [`LOG_BYTES_MAX`], and [has
-///   outgrown](LOG_SIZE_FACTOR) the last snapshot. The second condition keeps the cost proportional to
-///   the writes.
+/// - The log has reached the configured entry count or [`LOG_BYTES_MAX`]. It must also be large
+///   relative to the last snapshot (see [`LOG_SIZE_FACTOR`]), which keeps the cost of snapshots
+///   proportional to the writes.
 /// - The last snapshot and the log together are much larger than the store.
 pub(crate) struct SnapshotSchedule {
     every: Option<u64>,
@@ -75,7 +76,8 @@ pub(crate) struct SnapshotSchedule {
     wanted: bool,
     /// Whether the last snapshot's file is damaged.
     is_damaged: bool,
-    /// The last attempt to free space on a full disk by a snapshot.
+    /// The last attempt to free space on a full disk by writing a snapshot, which allows older log
+    /// entries to be deleted.
     for_space: Option<SpaceAttempt>,
     /// A durable snapshot that is not yet recorded in the write-ahead log.
     unrecorded_snapshot: Option<SnapshotMeta>,
@@ -92,7 +94,8 @@ struct SpaceAttempt {
 }
 
 impl SnapshotSchedule {
-    /// Creates the schedule of a member whose last snapshot is at index `last`, with a store of this [size](total_bytes).
+    /// Creates the schedule of a member whose last snapshot is at Raft index `last`. `store_bytes`
+    /// is the store's size, as computed by [`total_bytes`].
     pub(crate) fn new(settings: &Settings, last: u64, store_bytes: u64) -> Self {
         let every = settings.snapshot_every;
         Self {
@@ -143,7 +146,8 @@ impl SnapshotSchedule {
         self.wanted = true;
     }
 
-    /// Records that a follower needs the last snapshot, and its file is damaged.
+    /// Requests a rewrite of the last snapshot, because a follower needs it and the snapshot file
+    /// is damaged.
     pub(crate) fn request_again(&mut self) {
         self.is_damaged = true;
     }
@@ -259,7 +263,8 @@ impl SnapshotSchedule {
         self.respond(u64::MAX, false);
     }
 
-    /// Records that the snapshot job has ended, but a newer snapshot from the leader has superseded its result.
+    /// Records that the snapshot job has ended with an obsolete result, because the leader has sent
+    /// a newer snapshot in the meantime.
     pub(crate) fn record_outdated(&mut self) {
         self.running = false;
     }
@@ -285,7 +290,8 @@ impl SnapshotSchedule {
         self.unrecorded_snapshot.is_some()
     }
 
-    /// Takes the durable snapshot that has to be recorded in the write-ahead log, and notifies the callers that wait for it.
+    /// Takes the snapshot that is on disk but not yet recorded in the WAL, if any. Also notifies
+    /// the callers that wait for that snapshot.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
         let meta = self.unrecorded_snapshot.take()?;
         self.respond(meta.index, true);

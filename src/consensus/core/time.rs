@@ -43,7 +43,8 @@ pub(super) fn reading_in(message: &RaftMessage) -> Option<Reading> {
 }
 
 impl Core {
-    /// Adjusts the local cluster clock to a message's reading, if the sender is the leader.
+    /// Adjusts this member's copy of the cluster clock to the timestamp in a message (`reading`),
+    /// if the sender is the leader.
     pub(super) fn follow_clock(&mut self, from: MemberId, reading: Option<Reading>, now: Duration) {
         if let Some((term, reading)) = reading
             && term <= self.term()

@@ -14,23 +14,23 @@ pub struct Recovered {
     pub snapshot: SnapshotMeta,
     /// The log entries after the snapshot.
     pub entries: Vec<Entry>,
-    /// Whether an incomplete record was dropped at the end of the log: cut short by a crash, or damaged.
+    /// Whether the log's last record was dropped, because it was damaged or cut short by a crash.
     pub is_end_incomplete: bool,
 }
 
 /// Work for the driver, to be carried out in field order. The `messages` may be sent at once, without waiting for the disk.
 #[derive(Default)]
 pub struct Work {
-    /// Messages to other members.
+    /// The outgoing messages for the transport to send to other members.
     pub messages: Vec<Message>,
-    /// A write for the disk; its number goes to [`Core::persisted`](super::Core::persisted) once it is
-    /// synced.
+    /// A batch to write to the WAL. Once it is synced, the caller must pass its number to
+    /// [`Core::persisted`](super::Core::persisted).
     pub write: Option<WalWrite>,
     /// A snapshot to encode and write on a background thread.
     pub snapshot: Option<SnapshotJob>,
     /// The number of entries that were applied while this work was produced.
     pub applied: usize,
-    /// The members with their current peer URLs, if something about them changed.
+    /// The members with their current peer URLs. `None` if the list is unchanged.
     pub members: Option<Vec<Member>>,
     /// The ids of all removed members, so that the transport can tell them of their removal. Set
     /// only once the membership change is on disk, because a crash could otherwise make this member
@@ -38,11 +38,11 @@ pub struct Work {
     pub removed_ids: Option<Vec<MemberId>>,
 }
 
-/// A write for the write-ahead log.
+/// A batch that the driver must append to the write-ahead log.
 #[derive(Debug)]
 pub struct WalWrite {
     /// The sequence number that is reported once the write is synced. It never decreases.
     pub number: u64,
-    /// The entries and state to write.
+    /// The log entries and Raft state that are made durable in one step.
     pub batch: Batch,
 }

@@ -32,21 +32,24 @@ use timer::Timer;
 use wakes::{Waiter, batch_wakeups};
 use wal_thread::WalQueue;
 
-/// Maximum number of inputs handled before the resulting work is done, so that many proposals share one sync.
+/// Maximum number of inputs that the driver handles in one batch. Batching lets many proposals
+/// share one disk sync.
 const BATCH_MAX: usize = 512;
 
 /// The reason why the driver ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The driver was told to stop.
+    /// The driver was shut down on request, as by `Running::stop`.
     Stopped,
     /// The member was removed from the cluster. Its id is never used again, and its data is obsolete.
     Removed,
-    /// The data directory is a copy of a running member's. The text describes both processes.
+    /// This member's data directory was copied from another member that is still running. The text
+    /// describes both processes.
     IsCopy(String),
 }
 
-/// The driver: owns the core, and passes its work on to the WAL thread and the transport.
+/// The event loop that owns the Raft state machine (`Core`), and passes its disk writes to the WAL
+/// thread and its messages to the transport.
 pub(super) struct Driver<O> {
     pub(super) core: Core,
     pub(super) inputs: UnboundedReceiver<DriverInput>,
@@ -59,7 +62,7 @@ pub(super) struct Driver<O> {
     /// The ids of the members whose removal is durable on this member's disk.
     pub(super) removed_ids: watch::Sender<BTreeSet<MemberId>>,
     pub(super) save: SaveSnapshot,
-    /// The time between two ticks of the core.
+    /// The interval between calls of `Core::tick`.
     pub(super) tick: Duration,
     pub(super) origin: Instant,
     /// The sequence number and enqueue time of each unsynced WAL write. The limits on [`WalQueue`] also bound this list.
@@ -68,8 +71,8 @@ pub(super) struct Driver<O> {
     pub(super) slow_applies: LineLimit,
 }
 
-/// A function that writes a snapshot durably and returns its size in bytes. The server provides it, because it owns the data
-/// directory.
+/// A function that writes a snapshot durably and returns its size in bytes. The `server` module
+/// supplies this function, because that module owns the data directory.
 pub type SaveSnapshot = std::sync::Arc<
     dyn Fn(&SnapshotMeta, &mut dyn Iterator<Item = bytes::Bytes>) -> Result<u64, StorageError>
         + Send
@@ -83,14 +86,15 @@ pub fn wall_clock() -> WallTime {
     WallTime::from_nanos(nanos)
 }
 
-/// Returns the reading of the wall clock `elapsed` ago.
+/// Returns the current wall-clock time minus `elapsed`.
 fn wall_clock_before(elapsed: Duration) -> WallTime {
     let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
     WallTime::from_nanos(wall_clock().as_nanos().saturating_sub(nanos))
 }
 
 impl<O: Outbox> Driver<O> {
-    /// Handles inputs and ticks until the member is stopped, removed or found to be a copy.
+    /// Handles inputs and ticks until the member is stopped or removed, or its data directory turns
+    /// out to be a copy of a running member's.
     ///
     /// # Errors
     ///
@@ -128,10 +132,11 @@ impl<O: Outbox> Driver<O> {
         }
     }
 
-    /// Waits for the next input, and runs the ticks that are due before it.
+    /// Waits for the next input, and runs any ticks that fall due meanwhile.
     ///
-    /// A leader ticks on time. Other members may tick up to half a period early or late, so that the tick shares a wakeup
-    /// with the leader's heartbeat. A longer delay would look like a pause of the process.
+    /// A leader ticks on time. Other members may tick up to half a period early or late, so that
+    /// one wakeup handles both the tick and the leader's heartbeat. A longer delay would be
+    /// mistaken for a pause of the process.
     async fn wait(
         &mut self,
         next_tick: &mut Duration,
@@ -273,7 +278,8 @@ impl<O: Outbox> Driver<O> {
                 self.outbox.send(message);
             }
             if has_messages {
-                // Let the links send now, before the threads that are woken below compete for the CPU.
+                // Yield, so that the messages go out to the peers before the threads woken below
+                // compete for the CPU.
                 run_others().await;
                 now = self.now();
             }
@@ -304,8 +310,8 @@ impl<O: Outbox> Driver<O> {
         self.metrics.set_unsynced_since(oldest);
     }
 
-    /// Delivers the responses and events of applied entries, and records the apply latency: `applying` plus the delivery
-    /// time. Returns the current time.
+    /// Delivers the responses and events of applied entries, and returns the current time. Records
+    /// the apply latency as the time spent `applying` plus the time spent delivering.
     fn deliver(&mut self, entries: usize, applying: Duration) -> Duration {
         let started = self.now();
         self.core.deliver();

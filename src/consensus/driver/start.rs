@@ -36,7 +36,8 @@ pub struct Start {
     origin: Instant,
     removed_ids: watch::Sender<BTreeSet<MemberId>>,
     shared: Arc<Shared>,
-    /// Whether a retention is configured for old v3 versions.
+    /// Whether the operator has configured how much v3 history to retain. If so, the default
+    /// compactions by age and quota are disabled.
     pub(crate) keeps_history: bool,
 }
 
@@ -47,7 +48,8 @@ pub struct Running {
 }
 
 impl Start {
-    /// Prepares a member whose `store` was decoded from the recovered snapshot.
+    /// Prepares the start of a member. `store` must have been decoded from the snapshot in
+    /// `recovered`.
     pub fn new(store: Store, recovered: &Recovered) -> Self {
         let (inputs, received) = unbounded_channel();
         let origin = Instant::now();
@@ -65,13 +67,14 @@ impl Start {
         }
     }
 
-    /// Subscribes to the ids of members whose removal is durable here. The transport reports the removal to a peer that
-    /// connects with such an id.
+    /// Subscribes to the ids of removed members. An id appears once its removal is on this member's
+    /// disk. The transport uses the ids to tell a connecting peer that it was removed.
     pub fn removed_ids(&self) -> watch::Receiver<BTreeSet<MemberId>> {
         self.removed_ids.subscribe()
     }
 
-    /// Returns a handle for requests.
+    /// Returns a handle through which other tasks send requests to the driver, and read the applied
+    /// state.
     pub fn handle(&self) -> Handle {
         Handle::new(
             self.inputs.clone(),
@@ -80,7 +83,8 @@ impl Start {
         )
     }
 
-    /// Returns the driver's queue, for messages of other members and reports of the transport.
+    /// Returns a sender through which the transport passes peer messages and its own events to the
+    /// driver.
     pub(crate) fn input_sender(&self) -> InputSender {
         self.inputs.clone()
     }

@@ -16,7 +16,8 @@ thread_local! {
 }
 
 struct RequestBatch {
-    /// The queue of the driver that `requests` go to; `None` while the batch is empty.
+    /// The input channel of the driver that will receive `requests`. `None` while the batch is
+    /// empty.
     inputs: Option<Arc<InputSender>>,
     requests: Vec<DriverRequest>,
     first: Arc<Notify>,
@@ -31,8 +32,8 @@ impl RequestBatch {
     }
 }
 
-/// Enables batching on this thread, and flushes the batch whenever the ready tasks have run. Never returns, and must not move
-/// to another thread.
+/// Batches the requests that this thread's tasks send to the driver. A batch is sent once the
+/// runnable tasks have had their turn. The future never completes, and must stay on one thread.
 pub async fn run_batcher() {
     let first = Arc::new(Notify::new());
     BATCH.set(Some(RequestBatch {
@@ -47,11 +48,13 @@ pub async fn run_batcher() {
     }
 }
 
-/// Sends a request to a driver. It is dropped without a response if the driver has stopped.
+/// Sends a request to the Raft driver. If the driver has stopped, the request is dropped without a
+/// response.
 pub(crate) fn submit(inputs: &Arc<InputSender>, request: DriverRequest) {
     BATCH.with_borrow_mut(|batch| match batch {
         Some(batch) => {
-            // Flush requests meant for another driver first. A process starts a new driver when it rejoins after a removal.
+            // If the batch holds requests for a different driver, send those first. This happens
+            // when a removed member rejoins, because the process then starts a new driver.
             if let Some(other) = &batch.inputs
                 && !Arc::ptr_eq(inputs, other)
             {

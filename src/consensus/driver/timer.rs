@@ -23,7 +23,7 @@ pub(crate) struct Timer {
     /// The instant from which deadlines are measured.
     origin: Instant,
     file: AsyncFd<OwnedFd>,
-    /// The armed deadline, unless it has passed.
+    /// The deadline for which the timer is armed, or `None` if no deadline is pending.
     until: Option<Duration>,
     /// The time at which the timer was last armed.
     set: Duration,

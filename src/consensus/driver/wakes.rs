@@ -17,7 +17,8 @@ use tokio::sync::Notify;
 /// the previous iteration's duration in milliseconds, so that requests cannot starve watchers.
 const SLICE: usize = 16;
 
-/// Maximum number of watchers of each kind to wake per event-loop iteration.
+/// Maximum number of watchers to wake per event-loop iteration. Long polls and streams are counted
+/// separately.
 const SLICE_MAX: usize = 256;
 
 thread_local! {
@@ -38,21 +39,24 @@ pub(crate) enum Waiter {
     Stream,
 }
 
-/// The queue of pending wakeups of one client thread. Each wait of a task adds at most one wakeup, which bounds the queue.
+/// The pending task wakeups of one thread that serves clients. The queue stays bounded, because a
+/// task adds at most one wakeup each time it waits.
 #[derive(Default)]
 pub struct Wakes {
     collected: Mutex<Vec<(Waiter, Arc<Collected>)>>,
     first: Notify,
 }
 
-/// A waker for one task, which routes wakeups from other threads through [`Wakes`].
+/// A waker for one task. It queues wakeups from other threads in [`Wakes`], so that they are
+/// dispatched in batches.
 struct Collected {
     task: Waker,
     wakes: Arc<Wakes>,
 }
 
-/// Calls `send`, and defers the thread wakeups that it causes until it returns. Otherwise the first woken thread often
-/// preempts the sender of the remaining responses. Calls must not be nested.
+/// Calls `send`, and defers any thread wakeups until `send` returns. Without this, the first woken
+/// thread often preempts the current thread before all responses are sent. Calls must not be
+/// nested.
 pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
     BATCH.set(Some((waiter, Vec::new())));
     send();
@@ -99,7 +103,8 @@ impl Wakes {
         }
     }
 
-    /// Runs `task` with a waker that batches wakeups from other threads in this queue.
+    /// Runs `task`. Wakeups that come from other threads are added to this queue, and delivered in
+    /// batches.
     pub async fn collect<F: Future + ?Sized>(self: Arc<Self>, mut task: Pin<&mut F>) -> F::Output {
         let mut waker: Option<(Waker, Waker)> = None;
         std::future::poll_fn(|context| {
@@ -121,9 +126,11 @@ impl Wakes {
         .await
     }
 
-    /// Queues a wakeup. Returns whether the queue was empty, in which case the caller must notify the client thread.
+    /// Queues a wakeup. Returns whether the queue was empty, in which case the caller must notify
+    /// the client thread.
     ///
-    /// The task itself is not touched here, which avoids cache-line bouncing.
+    /// The client thread wakes the task later, so that the task's cache lines do not bounce between
+    /// cores.
     fn add(&self, waiter: Waiter, task: &Arc<Collected>) -> bool {
         let mut collected = self.lock();
         collected.push((waiter, task.clone()));
@@ -137,7 +144,8 @@ impl Wakes {
     }
 }
 
-/// Returns how many watchers of each kind to wake after an event-loop iteration that took `turn`.
+/// Returns how many streaming watchers to wake next, given that the last event-loop iteration took
+/// `turn`. The same number applies to long polls.
 fn slice_after(turn: Duration) -> usize {
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)

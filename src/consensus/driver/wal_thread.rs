@@ -26,9 +26,11 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Idle time before a witness record is written, which proves that the preceding entries were
-/// synced. With the default heartbeat interval, a commit index record is written sooner and gives
-/// the same proof, which saves a sync.
+/// The idle time after which a marker record (a witness) is appended to the WAL, as proof that the
+/// preceding entries were synced.
+///
+/// With the default heartbeat interval, a commit index record is written sooner. That record gives
+/// the same proof, which saves the sync of the marker.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.
@@ -147,7 +149,8 @@ fn run<D: Disk>(
     }
 }
 
-/// Writes the witness record that marks the log's entries as synced, unless it exists or the disk is full.
+/// Appends a WAL record (the "witness") that marks the preceding entries as synced. Does nothing if
+/// they are already marked, or if the disk is full.
 fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     match wal.write_witness() {
         Err(StorageError::Full { .. }) => Ok(()),
@@ -155,7 +158,8 @@ fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     }
 }
 
-/// Waits for the next write. Times out when the witness record is due, or when a full disk should be checked for space.
+/// Waits for the next write. Times out when it is time to check a full disk for space, or to write
+/// the record that marks the log's entries as synced (the witness).
 fn wait<D: Disk>(
     wal: &Wal<D>,
     queue: &Receiver<WalWrite>,

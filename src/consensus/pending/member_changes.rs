@@ -17,18 +17,19 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// Maximum time to wait for one member's replacement before another member may stop. A replacement
-/// takes only seconds, so after this time it is assumed to be abandoned.
+/// Maximum time for which a member that has stopped to be replaced keeps other members from
+/// stopping. A replacement takes only seconds, so after this time it is assumed to be abandoned.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
-/// The response channel of a change.
+/// The channel that receives the result of a membership change.
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 
 /// The leader's queue of membership changes.
 pub(crate) struct Changes {
     cluster: ClusterId,
     waiting: VecDeque<Waiting>,
-    /// The member that was last allowed to stop, and when. No other member may stop until it is replaced.
+    /// The member that was last allowed to stop for replacement, and the time of that permission.
+    /// No other member may stop until this member is replaced or `STOPPING_MAX` has passed.
     stopping: Option<(MemberId, Duration)>,
     proposed: Option<Proposed>,
 }
@@ -52,7 +53,6 @@ struct Proposed {
 
 /// A change that is ready to be proposed.
 pub(crate) struct Proposal {
-    /// The encoded command.
     pub(crate) command: Bytes,
     pub(in crate::consensus) steps: Vec<Step>,
     pub(in crate::consensus) change: ClusterChange,
@@ -69,7 +69,6 @@ pub(crate) enum Next {
 }
 
 impl Changes {
-    /// Creates an empty queue for the changes of `cluster`.
     pub(crate) fn new(cluster: ClusterId) -> Self {
         Self {
             cluster,
@@ -106,12 +105,12 @@ impl Changes {
         });
     }
 
-    /// Plans the next queued change. Changes that are refused or need no log entry get their
-    /// response here.
+    /// Plans the next queued membership change. Responds at once to a change that is refused or
+    /// needs no log entry.
     ///
-    /// If the quorum depends on members that have been silent since the request, the change waits
-    /// until they respond or time out. Otherwise a member that has just failed would count as
-    /// reachable.
+    /// If the quorum depends on members that have sent nothing since the request, the change waits
+    /// until they respond or time out. Without this wait, a member that has just failed would count
+    /// as reachable.
     pub(crate) fn next(
         &mut self,
         store: &Store,
@@ -185,7 +184,8 @@ impl Changes {
         Next::Wait
     }
 
-    /// Returns whether a member other than `id` was told that it may stop, and is not replaced yet.
+    /// Returns whether a member other than `id` was recently allowed to stop in order to be
+    /// replaced, and is still part of the cluster.
     fn is_other_stopping(
         &self,
         id: MemberId,
@@ -214,7 +214,8 @@ impl Changes {
         });
     }
 
-    /// Returns whether no change can be proposed at present.
+    /// Returns whether there is nothing to propose now: the queue is empty, or an earlier change is
+    /// still in progress.
     pub(crate) fn are_idle(&self) -> bool {
         self.proposed.is_some() || self.waiting.is_empty()
     }
@@ -249,7 +250,8 @@ impl Changes {
         }
     }
 
-    /// Refuses all changes after a loss of leadership. Changes not yet proposed are referred to `leader`, if known.
+    /// Refuses all pending membership changes after a loss of leadership. If a change was not
+    /// proposed yet, its refusal names the new `leader`, if known.
     pub(crate) fn refuse_all(&mut self, leader: Option<&Member>) {
         if let Some(proposed) = self.proposed.take() {
             respond(proposed.responder, Err(Refusal::LeadershipLost));
@@ -283,7 +285,7 @@ fn respond(responder: Option<ChangeResponder>, result: Result<(), Refusal>) {
     }
 }
 
-/// Converts the steps to the raft crate's form.
+/// Converts the steps of a membership change to the raft crate's configuration change.
 pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
     for step in steps {
@@ -302,7 +304,8 @@ pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
     change
 }
 
-/// Encodes the data of a membership entry: the steps, and the stamped command that goes with them.
+/// Encodes the data of a log entry that changes the membership: the Raft configuration `steps`,
+/// followed by `stamped`, the encoded store command with its timestamp.
 pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + 9 * steps.len() + stamped.len());
     // Store the count in one byte, because a change has only one or two steps.
@@ -346,7 +349,8 @@ pub(crate) fn removes(entry: &Entry, member: u64) -> bool {
     decode(entry.context.clone()).is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
 }
 
-/// Applies the data of a membership entry to a configuration, without a Raft node. Returns none if Raft would refuse it.
+/// Applies a membership log entry to `configuration`, without a Raft node. Returns `None` if the
+/// entry is malformed or would leave no voter.
 pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes) -> Option<()> {
     let Configuration {
         voters, learners, ..

@@ -18,10 +18,11 @@ use crate::consensus::driver::wakes::{Waiter, batch_wakeups};
 use crate::consensus::response::Refused;
 use crate::consensus::settings::Settings;
 
-/// Heartbeat intervals after which an unanswered query is retried, because queries can be dropped silently.
+/// The number of heartbeat intervals after which an unanswered read-index query is resent. Such
+/// queries can be dropped silently.
 const RETRY_HEARTBEATS: u32 = 2;
 
-/// The pending reads of one member.
+/// The linearizable reads that wait for this member to confirm that its store is up to date.
 pub(crate) struct PendingReads {
     member: MemberId,
     timeout: Duration,
@@ -30,7 +31,8 @@ pub(crate) struct PendingReads {
     queries: u64,
     /// Reads that are not part of a query yet.
     waiting: Vec<PendingRead>,
-    /// The followers' queries that wait for the leader's next query.
+    /// The read-index queries received from followers. The leader's next own query confirms them
+    /// all.
     waiting_followers: Followers,
     /// The pending queries, oldest first; each is dropped after `timeout`.
     in_flight: VecDeque<ReadIndexQuery>,
@@ -39,12 +41,13 @@ pub(crate) struct PendingReads {
     round_trip: RoundTrip,
     /// The latency of the last query that got a response.
     latency: Duration,
-    /// Reads whose commit index is confirmed and not applied here yet.
+    /// The reads that have a confirmed commit index, and wait for this member to apply the log up
+    /// to that index.
     confirmed: Vec<(u64, Vec<PendingRead>)>,
 }
 
-/// The context of each follower's newest read-index query. Responding to that query also confirms the follower's earlier
-/// ones.
+/// The context (request id) of each follower's newest read-index query. Earlier queries need not be
+/// kept, because the response to the newest query confirms them too.
 type Followers = BTreeMap<MemberId, Bytes>;
 
 struct PendingRead {
@@ -91,7 +94,8 @@ impl PendingReads {
         self.waiting_followers.insert(follower, context);
     }
 
-    /// Requests a query that measures the round trip.
+    /// Schedules a read-index query even if no read is waiting, to measure the round-trip time to a
+    /// quorum.
     pub(crate) fn probe(&mut self) {
         self.needs_probe = true;
     }
@@ -117,7 +121,8 @@ impl PendingReads {
         Some(last.map_or(Duration::ZERO, |last| last.at + delay))
     }
 
-    /// Starts a query if one is due, and returns its context.
+    /// Starts a read-index query if one is due. Returns the query's Raft context, a unique id that
+    /// identifies the response.
     pub(crate) fn start_query(&mut self, term: u64, now: Duration) -> Option<Bytes> {
         if now < self.query_due_at(term)? {
             return None;
@@ -142,8 +147,8 @@ impl PendingReads {
         Some(context)
     }
 
-    /// Confirms the query with this `context`, and all earlier ones, at the commit index `index`. Returns the followers'
-    /// queries that were attached to them.
+    /// Marks the read-index query with this `context`, and all earlier queries, as confirmed at
+    /// commit index `index`. Returns the follower queries that were waiting for this confirmation.
     pub(crate) fn confirm(
         &mut self,
         context: &[u8],

@@ -1,7 +1,8 @@
-//! The raft crate's `Ready`s whose writes are not on disk yet, with the messages that wait for them.
+//! Tracks the `Ready`s (batches of work from the raft crate) whose writes are not on disk yet, and
+//! the messages that must wait for those writes.
 //!
-//! The raft crate numbers each `Ready`, and a number counts as persisted only together with all lower
-//! ones. A `Ready` with nothing to write still waits for the writes before it.
+//! `Ready`s are numbered, and each counts as persisted only once all earlier ones are. A `Ready`
+//! with nothing to write therefore still waits for the writes before it.
 
 use std::collections::VecDeque;
 
@@ -13,13 +14,13 @@ pub(crate) struct PendingReadies {
     pending: VecDeque<PendingReady>,
 }
 
-/// One `Ready` that waits for the disk.
+/// A `Ready` (a batch of work from the raft crate) that is waiting for the WAL to be synced.
 pub(crate) struct PendingReady {
     /// The sequence number that the raft crate gave the `Ready`.
     pub(crate) number: u64,
-    /// Whether the `Ready` has anything to write to the WAL.
     pub(crate) has_write: bool,
-    /// Whether the `Ready` changes the term or vote. This member must not send in the new term until that is synced.
+    /// Whether the `Ready` changes the term or vote. This member must not send messages in the new
+    /// term until the `Ready` is synced.
     pub(crate) has_vote: bool,
     /// The messages that may be sent only after the `Ready` is synced.
     pub(crate) messages: Vec<Message>,
@@ -36,15 +37,18 @@ impl PendingReadies {
         self.pending.iter().any(|ready| ready.has_vote)
     }
 
-    /// Returns the number of the oldest write that is not on disk.
+    /// Returns the sequence number of the oldest `Ready` whose write is not on disk yet.
     pub(crate) fn oldest_write(&self) -> Option<u64> {
         let mut writes = self.pending.iter().filter(|ready| ready.has_write);
         writes.next().map(|ready| ready.number)
     }
 
-    /// Removes the `Ready`s that are durable once the writes up to `number` are synced. Returns the highest removed number
-    /// and the messages that may now be sent, or `None` if nothing was removed. A `number` of 0 releases only leading
-    /// `Ready`s that have nothing to write.
+    /// Removes the `Ready` batches that are durable now that the writes up to `number` are synced.
+    /// With a `number` of 0, removes only the batches at the front of the queue that have nothing
+    /// to write.
+    ///
+    /// Returns the number of the last removed batch and the messages that may now be sent, or
+    /// `None` if nothing was removed.
     pub(crate) fn take_persisted(&mut self, number: u64) -> Option<(u64, Vec<Message>)> {
         let mut reached = None;
         let mut messages = Vec::new();

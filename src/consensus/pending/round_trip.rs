@@ -34,7 +34,8 @@ impl RoundTrip {
         self.current = Some(self.current.map_or(sample, |least| least.min(sample)));
     }
 
-    /// Returns whether the network accounts for only a small part of `latency`.
+    /// Returns whether `latency` far exceeds the network round trip, which means that disks or CPUs
+    /// are the bottleneck.
     pub(crate) fn is_saturated(&self, latency: Duration) -> bool {
         self.minimum()
             .is_some_and(|least| latency > least * SATURATED_ROUND_TRIPS)

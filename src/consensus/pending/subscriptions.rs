@@ -106,13 +106,13 @@ impl Subscriptions {
         });
     }
 
-    /// Unregisters a watch, and updates the metric.
     pub(crate) fn remove(&mut self, id: &WatcherId) {
         self.index.remove(id.number, &id.path);
         self.publish_count();
     }
 
-    /// Ends all watches, because the tree was replaced; their clients resume from the new history.
+    /// Ends all watches after a snapshot has replaced the store. Their clients resume from the new
+    /// store's event history.
     pub(crate) fn remove_all(&mut self) {
         self.index = WatcherIndex::default();
         self.publish_count();
@@ -125,8 +125,8 @@ impl Subscriptions {
                 return true;
             }
 
-            // A full queue means that the stream lagged too far behind: dropping its sender ends it after
-            // the queued events.
+            // Drop the subscriber if its queue is full, because the client reads too slowly. The
+            // client's stream ends after the events that are already queued.
             let sent = subscriber
                 .events
                 .try_send(WatchNotice::Event(event.clone()));
@@ -149,7 +149,8 @@ impl Subscriptions {
         }
 
         if delivery.watchers.len() > 0 {
-            // Queue the rest behind other inputs. If the driver stops first, the clients get the event when they resume.
+            // Notify the remaining watchers later, so that they do not delay other requests. If
+            // this member stops first, their clients get the event when they resume their watches.
             (self.tasks)(WatchTask::Deliver(delivery));
         }
     }
@@ -162,7 +163,8 @@ impl Subscriptions {
         let number = self.next_id;
         self.next_id += 1;
 
-        // Give a long poll two slots, so that its event still fits behind a `RulesChanged` notice.
+        // Give a long poll's channel a capacity of two, so that its single event still fits if a
+        // `RulesChanged` notice is already queued.
         let (events, receiver) = mpsc::channel(if stream { LIVE_EVENTS_MAX } else { 2 });
         self.index
             .add(number, &interest, since, Subscriber { events, stream });
@@ -176,8 +178,8 @@ impl Subscriptions {
     }
 }
 
-/// Returns the next matching events of the history from index `from` on. Unless the watch is done, the result also has the
-/// index at which to continue.
+/// Searches the event history for matching events, starting at index `from`. If the watch needs
+/// further events, the result also has the index at which to continue.
 pub(crate) fn search_history(
     store: &Store,
     position: Position,

@@ -14,11 +14,11 @@ use crate::consensus::response::{Refused, Responder};
 use crate::consensus::settings::Settings;
 use crate::store::CommandId;
 
-/// Minimum time before a follower forwards a write again. With slow heartbeats, the delay grows to ten heartbeat intervals,
-/// up to the election timeout.
+/// The minimum time before a follower resends an unanswered write to the leader. The actual delay
+/// is ten heartbeat intervals if that is longer, capped at a fifth of the request timeout.
 const FORWARD_RETRY: Duration = Duration::from_secs(1);
 
-/// The pending writes of one member.
+/// The writes that were submitted at this member and are still waiting for their result.
 pub(crate) struct PendingWrites {
     member: MemberId,
     timeout: Duration,
@@ -55,7 +55,6 @@ impl PendingWrites {
         }
     }
 
-    /// Allocates the next command id of this member.
     pub(crate) fn next_id(&mut self) -> CommandId {
         let id = CommandId {
             member: self.member,
@@ -77,7 +76,7 @@ impl PendingWrites {
         self.pending.insert(id.sequence, pending);
     }
 
-    /// Returns the writes that were never sent to a leader; they count as sent in `term` from now on.
+    /// Returns the writes that have never been sent to a leader, and marks them as sent in `term`.
     pub(crate) fn take_new(&mut self, term: u64, now: Duration) -> Vec<Forwarded> {
         let from = std::mem::replace(&mut self.first_new, self.next);
         let member = self.member;
@@ -102,7 +101,7 @@ impl PendingWrites {
             .collect()
     }
 
-    /// Marks writes that could not be proposed as not sent.
+    /// Resets these writes to unsent, after the attempt to propose them has failed.
     pub(crate) fn mark_unsent(&mut self, ids: impl IntoIterator<Item = CommandId>) {
         for id in ids {
             if id.member == self.member
@@ -149,7 +148,6 @@ impl PendingWrites {
         expired
     }
 
-    /// Returns whether no write is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }

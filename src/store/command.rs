@@ -57,9 +57,10 @@ pub enum Command {
         path: Path,
         /// The new value; for a directory it must be empty or absent.
         value: Option<Bytes>,
-        /// Set by `dir=true`: fail with [`Code::NotDirectory`](super::Code) for a file.
+        /// Whether the request has `dir=true`. If so, the command fails with
+        /// [`Code::NotDirectory`](super::Code) when the key is a file.
         directory: bool,
-        /// The new time to live; none for no limit.
+        /// The new time to live, or `None` if the node should never expire.
         ttl: Option<Duration>,
     },
     /// Set the TTL of a node and keep its value (`refresh=true`). No event reaches watchers or the history.
@@ -80,7 +81,7 @@ pub enum Command {
         condition: Condition,
         /// The value to write if the condition holds.
         value: Bytes,
-        /// The new time to live; none for no limit.
+        /// The new time to live. With `None`, the key never expires.
         ttl: Option<Duration>,
     },
     /// Remove a file. Removing a directory requires `directory` or `recursive`.
@@ -108,29 +109,32 @@ pub enum Command {
         /// The command to apply at most once.
         command: Box<Command>,
     },
-    /// Apply a write only if the state under which it was authorized is unchanged. Otherwise a lagging member could allow
-    /// writes under outdated access rules.
+    /// Apply a write only if the state under which it was authorized is unchanged. This keeps a
+    /// lagging member from allowing writes under outdated access rules.
     Checked {
         /// The authorization to recheck at apply time.
         check: Check,
         /// The command to apply if the authorization still holds.
         command: Box<Command>,
     },
-    /// Remove the nodes whose deadline is at or before the entry's stamp; proposed by the leader.
+    /// Remove the nodes whose TTL has run out by the log entry's timestamp. The leader proposes
+    /// this command.
     Expire,
     /// Advance the cluster's clock to the log entry's timestamp, so that the elapsed time survives a restart of all members.
     Tick,
-    /// Set the offset between the cluster's clock and wall time. Proposed at founding, and when the leader finds the offset
-    /// wrong, for example after all members were stopped for a while.
+    /// Set the offset between the cluster's clock and wall time. The offset is first set when the
+    /// cluster is created. The leader corrects it when it is wrong, for example after all members
+    /// were stopped for a while.
     SetWallClock {
         /// The wall time at which the cluster's clock read zero.
         zero: WallTime,
     },
     /// Add a member, or change its addresses: writes `/_etcd/machines/NAME`.
     PutMember(Member),
-    /// Remove a member: removes `/_etcd/machines/NAME` if the key still belongs to that id.
+    /// Remove a member. Its key `/_etcd/machines/NAME` is deleted only if the key still belongs to
+    /// `id`.
     RemoveMember {
-        /// The id of the member, or of an unused join permit.
+        /// The id of the member, or an id that was reserved for a host that has not joined.
         id: MemberId,
         /// The name to report in the error if `id` is unknown.
         name: String,
@@ -150,23 +154,25 @@ pub enum Command {
     SetAlarm(AlarmChange),
 }
 
-/// The state on which the authorization of a write relies.
+/// The conditions that must still hold when a write is applied, for its authorization to be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
     /// The [`Store::access_hash`](super::Store::access_hash) under which the write was authorized.
     pub rules: u64,
-    /// The kind of node that must not be at the command's key, because the caller has no permission to change that kind.
+    /// The kind of node (file or directory) that the caller has no permission to change. The write
+    /// is refused if the command's key holds a node of that kind.
     pub absent: Absent,
 }
 
-/// The kind of node that must not exist at a key for the authorization of a write to remain valid.
+/// A precondition of an authorized write: the kind of node that must not exist at the key when the
+/// write is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
-    /// The key may hold any kind of node.
+    /// No restriction: the key may be a file, a directory or missing.
     Nothing,
     /// The key must not be a directory.
     Directory,
-    /// The key must not be a file.
+    /// The key must not hold a value. It may be missing or be a directory.
     Value,
 }
 
@@ -251,8 +257,8 @@ impl Command {
     }
 }
 
-/// The unique id of a command, which prevents a resent command from being applied twice. The sequence number increases on
-/// each member, even across restarts.
+/// The unique id of a command, which prevents a resent command from being applied twice. Each
+/// member has its own sequence numbers, which keep increasing across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CommandId {
     /// The member that accepted the request.
@@ -261,7 +267,8 @@ pub struct CommandId {
     pub sequence: u64,
 }
 
-/// A command in the log.
+/// A command as it is stored in the Raft log, with the leader's timestamp and an id for
+/// deduplication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stamped {
     /// The leader's reading of the cluster's clock when it appended the entry.
@@ -284,7 +291,6 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         raise: VersionRaise,
     },
-    /// A command of the v3 API.
     V3 {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -308,7 +314,7 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: PermitChange,
     },
-    /// A change of the enrolled hosts.
+    /// A change to the table of hosts that are enrolled with managed TLS.
     Hosts {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -320,31 +326,31 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         decision: Box<FleetDecision>,
     },
-    /// A change of the rollouts or drains, below cluster version 6.
+    /// A change to the rollout or drain records. Used only below cluster version 6.
     Records {
         stamp: ClusterTime,
         id: Option<CommandId>,
         change: Box<crate::fleet::rollout::Change>,
     },
-    /// The client URLs of a member that advertises several.
+    /// A command that sets the client URLs of a member that advertises more than one.
     ClientUrls {
         stamp: ClusterTime,
         id: Option<CommandId>,
         member: MemberId,
         urls: Vec<String>,
     },
-    /// A command of the change history: applying or undoing a change, or setting which keys are tracked.
+    /// A command that applies or undoes a recorded change, or selects the keys whose changes the
+    /// history records.
     History {
         stamp: ClusterTime,
         id: Option<CommandId>,
         command: Box<HistoryCommand>,
     },
-    /// An entry of another kind, with its author for the audit log.
+    /// A wrapper that adds an author to another log entry, for the audit log.
     Authored { author: Author, entry: Box<Self> },
 }
 
 impl LogEntry {
-    /// Returns the id of the entry's command.
     pub(crate) fn id(&self) -> Option<CommandId> {
         match self {
             Self::Command(Stamped { id, .. })
@@ -362,7 +368,8 @@ impl LogEntry {
         }
     }
 
-    /// Splits the entry into its author, if any, and the inner entry.
+    /// Unwraps an `Authored` entry into its author and its inner entry. Returns any other entry as
+    /// it is, without an author.
     pub(crate) fn split_author(&self) -> (Option<&Author>, &Self) {
         if let Self::Authored { author, entry } = self {
             return (Some(author), entry);
@@ -393,7 +400,8 @@ pub(crate) struct FleetDecision {
     pub(crate) update: RecordUpdate,
     /// The action to record in the audit log, if the log entry has an author.
     pub(crate) action: Option<AdminAction>,
-    /// The ID of a key change to undo atomically with `update`. If the undo fails, the whole decision is refused.
+    /// The ID of a key change to undo atomically with `update`. If the undo fails, `update` is not
+    /// applied either.
     pub(crate) undo: Option<u64>,
 }
 
@@ -407,7 +415,6 @@ pub(crate) struct AdminAction {
     pub(super) message: String,
 }
 
-/// The command that raises the cluster version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VersionRaise {
     pub(crate) version: ClusterVersion,

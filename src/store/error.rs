@@ -25,7 +25,7 @@ impl Error {
     }
 }
 
-/// The codes of the v2 API; the number is the `errorCode` of a response.
+/// The error codes of the v2 API. Each discriminant is the `errorCode` field of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Code {
@@ -37,17 +37,19 @@ pub enum Code {
     NotFile = 102,
     /// The node is a file, and a directory is required.
     NotDirectory = 104,
-    /// The key exists already.
+    /// A key cannot be created because it already exists, for example with `prevExist=false`.
     NodeExists = 105,
-    /// The key is reserved for the cluster's own use.
+    /// Clients may not write the key, because the cluster manages it. An example is
+    /// `/_etcd/machines`.
     Reserved = 106,
-    /// The root cannot be changed.
+    /// The request tried to write or delete the root directory, `/`.
     RootReadOnly = 107,
-    /// The directory is not empty.
+    /// A directory that has children cannot be deleted without `recursive=true`.
     DirectoryNotEmpty = 108,
     /// Access control denies the request.
     Unauthorized = 110,
-    /// The request is forbidden for a reason other than access control.
+    /// The request is forbidden regardless of the caller's permissions, such as a write through a
+    /// read-only proxy.
     Forbidden = 111,
     /// A conditional request with an empty `prevValue`.
     PrevValueRequired = 201,
@@ -57,7 +59,8 @@ pub enum Code {
     IndexNotANumber = 203,
     /// An update that has neither a value nor a TTL.
     ValueOrTtlRequired = 204,
-    /// A parameter with an invalid value.
+    /// An invalid parameter, such as a malformed boolean flag, or an `Idempotency-Key` that was
+    /// used for a different request.
     InvalidField = 209,
     /// A request whose form or key cannot be parsed.
     InvalidForm = 210,
@@ -67,9 +70,10 @@ pub enum Code {
     TtlRequiredOnRefresh = 212,
     /// The cluster could not process the request: there is no leader, or too many requests are pending.
     RaftInternal = 300,
-    /// There is no leader.
+    /// The request needs a leader, but this host knows of none. Sent with HTTP status 503.
     LeaderElection = 301,
-    /// An alarm stops writes.
+    /// The write was refused because an alarm is active, for example for a full disk or an exceeded
+    /// quota.
     Alarm = 302,
     /// The access rules changed after the request was authorized and before it was applied.
     RulesChanged = 303,
@@ -111,12 +115,12 @@ impl Code {
             .find(|code| u64::from(code.number()) == number)
     }
 
-    /// Returns the `errorCode` of a response with this code.
+    /// Returns the number that a v2 error response carries in its `errorCode` field.
     pub fn number(self) -> u16 {
         self as u16
     }
 
-    /// Returns the `message` of a response with this code.
+    /// Returns the text that a v2 error response carries in its `message` field.
     pub fn message(self) -> &'static str {
         match self {
             Self::KeyNotFound => "Key not found",

@@ -6,7 +6,7 @@ use super::{ClusterTime, Path, Value};
 /// The operation that produced an event, shown as `action` in v2 responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The node was read.
+    /// The operation changed nothing, such as a read in a transaction.
     Get,
     /// The node was created or replaced.
     Set,
@@ -14,9 +14,9 @@ pub enum Action {
     Create,
     /// The value or TTL of an existing node was changed.
     Update,
-    /// The node was removed.
+    /// The node was removed by a request without `prevValue` or `prevIndex`.
     Delete,
-    /// The file was replaced because the condition matched.
+    /// The key's value was replaced by a write whose `prevValue` or `prevIndex` condition matched.
     CompareAndSwap,
     /// The file was removed because the condition matched.
     CompareAndDelete,
@@ -44,7 +44,7 @@ pub struct NodeView {
     pub created: u64,
 }
 
-/// A change of the tree.
+/// A change to a v2 key or directory, as sent to the writing client and to watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The kind of change.
@@ -58,7 +58,7 @@ pub struct Event {
 }
 
 impl Event {
-    /// Returns the store's index of this change.
+    /// Returns the store index at which this change happened.
     pub fn index(&self) -> u64 {
         self.node.modified
     }

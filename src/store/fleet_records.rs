@@ -106,8 +106,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that have a recorded absence, a queued reboot or a service instance. Other
-    /// hosts may have to wait for these hosts even without sharing a rollout with them.
+    /// Lists the hosts that are out of service after a drain, have a queued reboot, or have a
+    /// service instance. A listed host can make other hosts wait, even if it shares no rollout with
+    /// them.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -184,8 +185,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys that the failed hooks follow, for the rollout's current and earlier halts.
-    /// The rollout's main key (`group.key`) is not included.
+    /// Lists the keys watched by the hooks that caused the rollout's current and earlier halts.
+    /// Omits the rollout's main key, `group.key`.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

@@ -17,7 +17,7 @@ pub(crate) struct LoadedNode<'a> {
 }
 
 impl Store {
-    /// Sets the index at which a new store continues, with an empty event history.
+    /// Sets a new store's index to `index`, and resets its event history to start there.
     pub(crate) fn continue_at_index(&mut self, index: u64) {
         self.index = index;
         self.history = History::new(self.history.limits(), index);

@@ -78,9 +78,11 @@ use state::permits::Permits;
 use tree::Tree;
 use watch::history::History;
 
-/// The replicated state of the cluster, and counters.
+/// The replicated state of the cluster, such as keys, members and access rules, plus operation
+/// counters for statistics.
 ///
-/// Cloning takes constant time, and a clone does not see later changes. Only the read counters are shared between clones.
+/// Cloning takes constant time, and a clone does not see later changes. Only the read counters are
+/// shared between clones.
 #[derive(Clone)]
 pub struct Store {
     version: ClusterVersion,
@@ -147,7 +149,8 @@ impl Store {
         self.version
     }
 
-    /// Returns the index of the last change.
+    /// Returns the v2 index of the latest change. This is neither the v3 revision nor the Raft
+    /// index.
     pub fn index(&self) -> u64 {
         self.index
     }
@@ -192,7 +195,7 @@ impl Store {
         self.applied.is_closed(id)
     }
 
-    /// Returns the ids of the removed members.
+    /// Returns the ids of the members that were removed from the cluster, in ascending order.
     pub fn removed_ids(&self) -> impl Iterator<Item = MemberId> {
         self.applied.closed()
     }
@@ -217,8 +220,9 @@ impl Store {
         self.alarms.iter()
     }
 
-    /// Recomputes the access hash from the access rules, the v3 permissions, and the number of times that a host has lost
-    /// its rights. New enrolments are left out, because they change no existing caller's rights.
+    /// Recomputes the access hash. It covers the access rules, the v3 permissions, and a count of
+    /// how often hosts have lost their rights. New enrolments are left out, because they change no
+    /// existing caller's rights.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
@@ -235,7 +239,8 @@ impl Store {
         self.alarms.stops_writes(self.members.entries().count())
     }
 
-    /// Returns the cluster's settings; none if they were never written.
+    /// Returns the raw value of `/_etcd/config`, which holds the cluster's settings, or `None` if
+    /// that key was never written.
     pub fn settings(&self) -> Option<Bytes> {
         let path = Path::parse(reserved::CONFIG).ok()?;
         self.tree.get(&path)?.value.clone().map(Bytes::from_owner)
@@ -251,7 +256,8 @@ impl Store {
         self.counters.share_reads(&before.counters);
     }
 
-    /// Returns the number of keys and directories that were not written by the cluster itself, in both keyspaces.
+    /// Returns the number of keys and directories in both keyspaces, excluding the cluster's
+    /// internal keys.
     pub fn client_keys(&self) -> usize {
         let keys = self.tree.nodes().keys();
         keys.filter(|path| !reserved::is_internal(path)).count() + self.keyspace().count()
@@ -309,7 +315,7 @@ impl Store {
         self.tree.get(path).is_some()
     }
 
-    /// Returns whether there is a directory at `path`.
+    /// Returns whether `path` is a directory in the v2 tree. Returns false for a missing key.
     pub fn is_directory(&self, path: &Path) -> bool {
         self.tree
             .get(path)

@@ -6,7 +6,8 @@
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
 
-/// Number of indices or revisions to skip when the wall clock is unusable: a month of 400 writes a second.
+/// The amount by which a recovery advances the index or revision if the wall clock is unusable. It
+/// equals a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
 
 /// The earliest plausible wall clock, in microseconds: September 2001.
@@ -21,16 +22,15 @@ const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 /// Nanoseconds of wall time per derived revision. At this rate, revisions reach [`REVISION_ROUNDED`] in 2088.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
-/// The highest revision that a bump may produce. Snapshots store 62 bits, which leaves room for later writes and recoveries.
+/// The highest value to which a recovery may raise the revision. Snapshots store revisions in 62
+/// bits, so this limit leaves room for later writes and recoveries.
 const BUMPED_MAX: u64 = 4_000_000_000_000_000_000;
 
 /// The reason why the revision cannot be bumped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BumpError {
-    /// The store has no v3 keyspace.
     #[error("the data has no revisions, because its cluster version is below 3")]
     NoRevisions,
-    /// The bumped revision would exceed [`BUMPED_MAX`].
     #[error("too large: the data is at revision {revision}, to which at most {} can be added", BUMPED_MAX.saturating_sub(*.revision))]
     TooLarge { revision: u64 },
 }
@@ -41,10 +41,11 @@ impl Store {
         self.skip_to(WallTime::default());
     }
 
-    /// Advances the index and the revision to values derived from `now`, and clears the history.
+    /// Makes the index and the revision jump ahead after a recovery, and clears the event history.
     ///
-    /// The index becomes `now` in microseconds. That number grows faster than writes can advance the index, and is still
-    /// exact as a JSON number. If the clock is unusable, adds [`SKIPPED`] to the index instead and returns false.
+    /// The new index is `now` in microseconds. It exceeds every earlier index, because microseconds
+    /// pass faster than writes arrive. It is also small enough to be exact as a JSON number. If the
+    /// clock is unusable, adds [`SKIPPED`] to the index instead and returns false.
     ///
     /// Hosts in rollouts are assumed to be applying a change until they report their state again.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
@@ -69,17 +70,18 @@ impl Store {
         has_clock
     }
 
-    /// Returns the value to which a counter (the v3 revision or the audit record ID) jumps from
-    /// `current`, after a recovery at the time `now`.
+    /// Returns the new value of a counter (the v3 revision or the audit record ID) after a recovery
+    /// at the time `now`. The counter jumps ahead of `current`, to avoid reusing the old cluster's
+    /// values.
     pub(super) fn skip_by_clock(&self, current: u64, now: WallTime) -> u64 {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
     /// Returns the ID after which an empty audit log starts numbering its records.
     ///
-    /// Data recovered below cluster version 5 has no audit log, but the old cluster may have issued
-    /// IDs later. To skip those IDs, derive the result from the store index, which the recovery set
-    /// to the wall time.
+    /// Data from below cluster version 5 has no audit log. If that data was restored, the original
+    /// cluster may since have been upgraded and issued IDs, which must not be reused. The result is
+    /// therefore derived from the store index, which the recovery set to the wall time.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -121,8 +123,8 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // Use microseconds, because such a high revision may come from an older release that set it to the time in
-        // microseconds.
+        // Derive the revision from the time in microseconds. An older release did so, which may be
+        // why `current` is this high.
         (now / 1000, u64::MAX)
     };
 

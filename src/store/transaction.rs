@@ -26,7 +26,7 @@ pub struct Transaction {
 pub struct Comparison {
     /// The key to test. It need not exist.
     pub path: Path,
-    /// The predicate that the key must satisfy.
+    /// The condition on the key, such as having a given value.
     pub test: Test,
 }
 
@@ -86,10 +86,10 @@ pub struct TransactionResult {
     pub index: u64,
 }
 
-/// The response to a command.
+/// The result of a successful v2 command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The event of a single change.
+    /// The result of a command that is not a transaction.
     Event(Arc<Event>),
     /// One event for each operation in the transaction branch that ran.
     Transaction(Arc<TransactionResult>),
@@ -122,7 +122,7 @@ impl Operation {
         }
     }
 
-    /// Returns whether the operation is read-only.
+    /// Returns whether the operation is a `Get`, the only kind that changes nothing.
     pub fn is_read(&self) -> bool {
         matches!(self, Self::Get(_))
     }

@@ -16,7 +16,8 @@ impl Store {
             self.change_rules(change)
         };
 
-        // Report a refusal as a conflict: the receiving member validated the request, so another change must have come first.
+        // Report a refusal as a conflict. The request was valid when a member received it, so a
+        // concurrent change must have been applied first.
         let created = changed.map_err(|refusal| Error {
             code: Code::TestFailed,
             cause: refusal.to_string(),
@@ -37,8 +38,9 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // If the role's v2 paths already reflect the change, update only its v3 ranges. Release 0.2.0 changed only the
-        // paths, so repeating a change that was made under that release must still add the ranges.
+        // If the role's v2 paths already reflect the change, update only its v3 ranges. Release
+        // 0.2.0 did not update the ranges, so they may still be missing when an operator repeats a
+        // change.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;

@@ -30,7 +30,8 @@ impl Store {
         )
     }
 
-    /// Fails if an alarm stops the command.
+    /// Fails if the command needs storage space while an alarm, such as the quota alarm, blocks
+    /// writes.
     pub(super) fn check_space(&self, command: &Command) -> Result<(), Error> {
         let Some(mut alarm) = self.write_stop().filter(|_| command.needs_space()) else {
             return Ok(());
@@ -52,7 +53,8 @@ impl Store {
         })
     }
 
-    /// Returns [`Store::write_stop`] as it would be without the ignored alarms.
+    /// Returns the alarm that stops writes, if any, disregarding the alarms that satisfy
+    /// `is_ignored`.
     pub(crate) fn write_stop_ignoring(&self, is_ignored: impl Fn(Alarm) -> bool) -> Option<Alarm> {
         self.alarms
             .without(is_ignored)

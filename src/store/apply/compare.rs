@@ -21,7 +21,7 @@ impl Store {
         ttl: Option<Duration>,
     ) -> Result<Event, Error> {
         if path.is_root() {
-            // Return without counting the failure, as etcd 0.4 does.
+            // Return without incrementing the failure counter, as etcd 0.4 does.
             return Err(self.error(Code::RootReadOnly, path));
         }
         if *condition == Condition::default() && self.tree.find(path, self.index).is_err() {

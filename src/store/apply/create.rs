@@ -12,10 +12,9 @@ use crate::store::tree::node::Node;
 /// key. This bounds the cost of one creation.
 const NAMES_TRIED: usize = 100;
 
-/// The treatment of an existing file at the key of a new node.
+/// The action to take if a file already exists at the key being created.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Existing {
-    /// The new node replaces the existing file.
     Replace,
     /// The existing node is kept, and the command fails.
     Keep,
@@ -86,8 +85,9 @@ impl Store {
         })
     }
 
-    /// Returns a free path for the next in-order key of `directory`. Names may be taken because a client chose them, or
-    /// because the queue was copied from another cluster.
+    /// Returns an unused path for the next in-order key of `directory`. The name normally comes
+    /// from the store index. That name may be taken if a client created it explicitly, or if the
+    /// directory was copied from another cluster.
     fn next_in_order(&self, directory: &Path) -> Result<Path, Error> {
         let path = |number| {
             let path = directory.child(&name_in_order(number));
@@ -126,8 +126,8 @@ impl Store {
         }
     }
 
-    /// Returns the highest number among the in-order keys of `directory`, if any. The search runs backwards, and gives up
-    /// after [`NAMES_TRIED`] keys.
+    /// Returns the highest number among the automatically numbered keys (created by `POST`) in
+    /// `directory`, if any. The search runs backwards, and gives up after [`NAMES_TRIED`] keys.
     fn last_in_order(&self, directory: &Path) -> Option<u64> {
         // Search backwards from ":", which sorts right after the digits.
         let end = directory.child(":").ok()?;
@@ -143,7 +143,8 @@ impl Store {
             .as_ref()
             .is_err_and(|error| error.code == Code::NotDirectory)
         {
-            // Count a creation below a file as a failed set too, as etcd 0.4 does.
+            // As in etcd 0.4, an attempt to create a key below a file counts as both a failed set
+            // and a failed create.
             self.counters.count(Counter::SetsFail);
         }
         self.counters
@@ -151,12 +152,14 @@ impl Store {
     }
 }
 
-/// Formats an index as the name of an in-order key, zero-padded to the 20 digits of `u64::MAX`.
+/// Formats an index as the name of a key that a `POST` creates. The name is zero-padded to the 20
+/// digits of `u64::MAX`, so that the keys sort in creation order.
 fn name_in_order(index: u64) -> String {
     format!("{index:020}")
 }
 
-/// Parses the name of an in-order key, which has exactly 20 digits.
+/// Parses the name of a key that a `POST` has created. Returns `None` unless the name has exactly
+/// 20 digits.
 fn number_in_order(name: &str) -> Option<u64> {
     let is_in_order = name.len() == 20 && name.bytes().all(|byte| byte.is_ascii_digit());
     if is_in_order { name.parse().ok() } else { None }

@@ -1,4 +1,4 @@
-//! The removal of files and directories (`DELETE`).
+//! Applies v2 `DELETE` requests, which remove keys and directories.
 
 use super::super::{Action, Code, Error, Event, Path, Store};
 use crate::store::state::counters::Counter;

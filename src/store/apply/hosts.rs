@@ -9,7 +9,8 @@ use crate::cluster::ClusterVersion;
 use crate::store::{Action, Code, Error, Event, Store};
 
 impl Store {
-    /// Applies a change of the enrolled hosts. The returned event is only a response, and the index does not advance.
+    /// Applies a change of the enrolled hosts, without advancing the store index. The returned
+    /// event serves only as the caller's response, and watches do not see it.
     pub(super) fn apply_host_change(&mut self, change: &HostChange) -> Result<Event, Error> {
         self.change_hosts(change).map_err(|refusal| Error {
             code: Code::TestFailed,
@@ -75,13 +76,14 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether [`HostChange::Secure`] was applied, and access control has not been disabled since.
+    /// Returns whether managed TLS has enabled access control (through [`HostChange::Secure`]), and
+    /// access control is still on.
     pub(crate) fn is_secured(&self) -> bool {
         self.hosts.is_managed && self.access.enabled
     }
 
-    /// Enables access control for [`HostChange::Secure`], and creates the root user and `roles`. An existing user or role is
-    /// kept, except for the guest role.
+    /// Enables access control for [`HostChange::Secure`]. Creates the root user and each of `roles`
+    /// unless they already exist. The guest role is always overwritten.
     fn secure(&mut self, roles: &BTreeMap<String, Permissions>) {
         let root = Change::CreateUser {
             name: ROOT.to_owned(),

@@ -12,7 +12,8 @@ use crate::store::state::counters::Counter;
 use crate::store::state::members::Entry;
 use crate::store::tree::reserved::{CONFIG, MACHINES};
 
-/// The bytes of a URL that are escaped in a member's key, as clients of etcd 0.4 expect.
+/// The bytes to percent-encode when a member's URLs are stored in `/_etcd/machines/NAME`, as
+/// clients of etcd 0.4 expect.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -20,8 +21,9 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 impl Store {
-    /// Adds or updates a member, and writes its key. After a rename, the old key is removed in a separate event. If another
-    /// member had the name, this member takes over the key.
+    /// Adds or updates a member, and writes the key named after it below `/_etcd`. After a rename,
+    /// the old key is removed in a separate event. If another member had the same name, its key is
+    /// overwritten.
     pub(super) fn put_member(
         &mut self,
         member: &Member,
@@ -47,8 +49,11 @@ impl Store {
         Ok(event)
     }
 
-    /// Removes a member or its join permit. Also removes the member's key, unless another member has taken that key over.
-    /// The member's in-flight commands will not be applied.
+    /// Removes a member, or its permission to join. The member's in-flight commands will not be
+    /// applied.
+    ///
+    /// Also removes the member's key below `/_etcd/machines`, unless another member has taken that
+    /// key over.
     pub(super) fn remove_member(
         &mut self,
         id: MemberId,

@@ -220,7 +220,8 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Rechecks the authorization of a command.
+    /// Returns whether `command` is still authorized now that it is applied. The access rules must
+    /// be unchanged, and the key must not hold the kind of node that `check.absent` rules out.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {
@@ -299,7 +300,7 @@ impl Store {
         Ok(Some(Outcome::Event(self.publish(event, events))))
     }
 
-    /// Adds an event to the history, and to the events for watchers.
+    /// Adds `event` to the watch history, and appends it to `events` for delivery to watchers.
     fn publish(&mut self, event: Event, events: &mut Vec<Arc<Event>>) -> Arc<Event> {
         let event = Arc::new(event);
         debug_assert_eq!(event.index(), self.index, "a change is the newest");

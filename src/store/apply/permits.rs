@@ -7,9 +7,11 @@ use crate::store::Store;
 use crate::store::state::permits::{Origin, Permits};
 
 impl Store {
-    /// Marks a new cluster as formed from etcd 3's options or data, and stores the join permits of the other initial
-    /// members. Call this after adding the founding member. The cluster [is forming](Store::is_forming) until a majority
-    /// of the voters has joined.
+    /// Marks a new cluster as formed from etcd 3's options or data. Stores `permits`, which reserve
+    /// member IDs for the other initial members.
+    ///
+    /// Call this after adding the founding member. [`Store::is_forming`] then returns true until a
+    /// majority of the voters has joined.
     pub(crate) fn mark_as_etcd3(&mut self, permits: impl IntoIterator<Item = Permit>) {
         self.upgrade(ClusterVersion::V4);
         let permits = permits.into_iter().map(|permit| (permit.id, permit));
@@ -21,7 +23,9 @@ impl Store {
         self.update_origin();
     }
 
-    /// Drops all join permits, in order to start a one-member cluster from this data. [`Store::is_etcd3`] is preserved.
+    /// Drops all join permits (member IDs reserved for hosts that have yet to join), so that a
+    /// one-member cluster can start from this data. The result of [`Store::is_etcd3`] does not
+    /// change.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
@@ -51,7 +55,8 @@ impl Store {
         voters.map(|permit| permit.id)
     }
 
-    /// Returns the sorted names of the [missing voters](Self::missing_voters). An unnamed voter is listed by its peer URL.
+    /// Returns the sorted names of the initial members that should be voters but do not vote yet. A
+    /// member without a name is listed by its peer URL.
     pub(crate) fn name_missing_voters(&self) -> Vec<&str> {
         let permits = self.missing_voters().filter_map(|id| self.permit(id));
         let names = permits.filter_map(|permit| {
@@ -118,7 +123,8 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // Mark the cluster as complete, because the leader issues a new permit only when no initial voter is missing.
+                // Record that no initial voter is missing any more. A new join permit implies this,
+                // because the leader issues none until then.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }
@@ -136,7 +142,8 @@ impl Store {
         }
     }
 
-    /// Marks a forming cluster as formed once more voters have joined than are missing.
+    /// Marks a cluster that was started from etcd 3's options or data as formed, once a majority of
+    /// its initial voters has joined.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();

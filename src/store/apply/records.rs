@@ -31,7 +31,7 @@ impl Store {
         &self.records
     }
 
-    /// Fails unless the cluster version has rollouts and drains.
+    /// Fails unless the cluster version supports rollouts and drains.
     pub(crate) fn check_records(&self) -> Result<(), Refusal> {
         if self.version < ClusterVersion::V4 {
             return Err(Refusal::Unsupported);
@@ -51,8 +51,9 @@ impl Store {
         self.version >= ClusterVersion::V6
     }
 
-    /// Applies `change` to a copy of the rollout and drain records, and returns the copy and the verdict on the change.
-    /// Always fails from cluster version 6 on.
+    /// Applies `change` to a copy of the rollout and drain records, and returns the copy and the
+    /// verdict on the change. Always fails from cluster version 6 on, where the leader decides
+    /// these changes instead of the store.
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
@@ -67,7 +68,8 @@ impl Store {
         Ok((records, verdict))
     }
 
-    /// Lists the keys with a TTL or a lease below a directory, in both keyspaces and without a leading slash.
+    /// Lists the keys below `directory` that have a TTL or a lease, from both keyspaces. The
+    /// returned keys have no leading slash.
     pub(crate) fn list_announced(&self, directory: &str) -> Vec<String> {
         let announcements = self.list_announcements(directory).into_iter();
         announcements.map(|announcement| announcement.key).collect()
@@ -128,8 +130,10 @@ impl Store {
         })
     }
 
-    /// Stores a coordinator decision if its conditions hold. `term` is the Raft term of the log entry. The store index
-    /// advances only if the decision undoes a key change.
+    /// Stores a decision of the rollout coordinator, unless the decision's preconditions no longer
+    /// hold. `term` is the Raft term of the log entry.
+    ///
+    /// The store index advances only if the decision undoes a key change.
     pub(super) fn apply_decision(
         &mut self,
         decision: &FleetDecision,

@@ -11,7 +11,8 @@ impl Store {
         self
     }
 
-    /// Raises the cluster version. Fails if a member has joined since the members confirmed their support.
+    /// Raises the cluster version. Fails if a member has joined after support for the new version
+    /// was checked, because that member may not support it.
     pub(super) fn raise_version(&mut self, raise: &VersionRaise) -> Result<Event, Error> {
         if let Some(member) = self
             .members()

@@ -12,7 +12,8 @@ pub(super) use crate::store::command::AdminAction;
 use crate::store::mvcc::Operation;
 use crate::store::{Command, CommandId, LogEntry, Store, WallTime};
 
-/// Maximum length of a record's subject, in characters. A longer subject is truncated.
+/// The maximum length of an audit record's `subject`, the text that names what was acted on. It is
+/// counted in characters, and longer text is truncated.
 const SUBJECT_MAX: usize = 4096;
 
 impl AdminAction {
@@ -35,7 +36,8 @@ impl AdminAction {
 }
 
 impl Store {
-    /// Returns the administrative action that a log entry is about to perform, if any. See [`Store::record_grant`] for v3.
+    /// Returns the administrative action that a log entry is about to perform, if any. Changes of
+    /// v3 permissions are left to [`Store::record_grant`].
     pub(in crate::store) fn describe_entry(&self, entry: &LogEntry) -> Option<AdminAction> {
         match entry {
             _ if entry.id().is_some_and(|id| self.has_applied(id)) => None,
@@ -57,7 +59,8 @@ impl Store {
         }
     }
 
-    /// Returns the administrative action of an accepted coordinator request, if any. The leader adds it to the log entry.
+    /// Returns the action to record in the audit log for an accepted rollout or drain request, if
+    /// any. The leader adds the action to the request's Raft log entry.
     pub(crate) fn describe_fleet_request(&self, request: &FleetRequest) -> Option<AdminAction> {
         match request {
             FleetRequest::Change(change) => self.describe_record_change(change),
@@ -273,7 +276,8 @@ impl Store {
                 describe_drain(&request.host, Cause::Reboot, Some(request.reason.as_ref()?))
             }
             Change::ReleaseHost { host, .. } => AdminAction::new("rollout release", host),
-            // Skip enrolled hosts, because their revocation or removal is recorded separately.
+            // Record this only for a host that is not enrolled. An enrolled host's revocation or
+            // removal gets its own audit record.
             Change::Forget(host) if self.hosts.get(host).is_none() => {
                 AdminAction::new("host forget", host)
             }

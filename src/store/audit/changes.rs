@@ -93,7 +93,7 @@ impl Store {
         true
     }
 
-    /// Lists the records of key changes with an ID above `after`, newest first.
+    /// Lists the key change records whose ID is greater than `after`, newest first.
     pub(super) fn list_key_records(&self, after: u64) -> impl Iterator<Item = AuditRecord> {
         self.key_queue()
             .take_while(move |(id, _)| *id > after)
@@ -131,7 +131,8 @@ impl Store {
         Ok((record, author))
     }
 
-    /// Returns whether a permanent v2 key at or below `root` satisfies `is_wanted` and was written after the index `after`.
+    /// Returns whether any v2 key at or below `root` was written after the index `after`. Considers
+    /// only keys that do not expire and that satisfy `is_wanted`.
     fn has_written_node(&self, root: &Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
         let mut pending = Vec::from_iter(self.tree.get(root).map(|node| (root, node)));
 
@@ -148,7 +149,8 @@ impl Store {
         false
     }
 
-    /// Returns whether the events after the index `after` show the removal of a permanent v2 key that satisfies `is_wanted`.
+    /// Returns whether an event after the index `after` removed a v2 key that had no TTL and
+    /// satisfies `is_wanted`.
     fn has_removed_node(&self, root: Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
         let is_wanted_removal = |event: &Event| {
             let Some(before) = event

@@ -16,7 +16,8 @@ use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, p
 use crate::store::encoding::kind;
 use crate::store::mvcc::codec::{caller, put_caller};
 
-/// The type tags of the audit log's records in an image. They continue the numbering of the v3 state's tags.
+/// The type tags of the audit log's records in a snapshot. They start at 5, because the v3 state
+/// uses the lower tags.
 pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
@@ -46,7 +47,7 @@ pub(crate) fn split_authored(body: &[u8]) -> Option<(Author, &[u8])> {
     (rest.first() != Some(&kind::AUTHORED)).then_some((author, rest))
 }
 
-/// Encodes a history command as the body of a log entry.
+/// Encodes a request to apply keys, undo a change or track a prefix, as the body of a log entry.
 pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     let mut body = vec![kind::HISTORY];
     let out = &mut body;

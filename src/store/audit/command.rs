@@ -3,10 +3,12 @@
 use crate::access::Principal;
 use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};
 
-/// An apply, undo or tracking request in the Raft log. It is planned and authorized again when the entry is applied.
+/// A Raft log command that applies keys, undoes a change, or sets which prefixes the history
+/// tracks. It is planned and authorized again when the entry is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryCommand {
-    /// The idempotency token, which only retries of the same request share.
+    /// The idempotency token. It is unique to a request, and stays the same when the request is
+    /// retried.
     pub(crate) token: [u64; 2],
     pub(crate) caller: Principal,
     pub(crate) order: HistoryOperation,

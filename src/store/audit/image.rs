@@ -20,8 +20,9 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Hash the authorship proofs only if there are any. This keeps the hash compatible with
-            // cluster version 5, which has no proofs.
+            // Include `proofs`, the records of which values have an authenticated author, only if
+            // there are any. This keeps the hash compatible with cluster version 5, which has no
+            // such records.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -40,12 +41,14 @@ impl AuditLog {
             .collect()
     }
 
-    /// Returns whether an image record belongs to the audit log. Valid only for the records after the image's v2 events.
+    /// Returns whether a snapshot record belongs to the audit log, judging by its first byte. Call
+    /// this only for records that come after the snapshot's v2 events.
     pub(in crate::store) fn has_image_record(record: &[u8]) -> bool {
         matches!(record, [HEAD | RECORD | PROOF, ..])
     }
 
-    /// Validates one record written by [`AuditLog::to_image`]. Changes and proofs are stored only if `should_store`.
+    /// Reads and validates one record written by [`AuditLog::to_image`]. The header is always
+    /// stored, and other records only if `should_store` is set.
     pub(in crate::store) fn read_image_record(
         &mut self,
         bytes: &[u8],

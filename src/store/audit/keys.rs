@@ -27,7 +27,7 @@ pub(super) enum KeyRights<'a> {
 }
 
 impl StoredKey {
-    /// Wraps a value that is about to be written as a key without a TTL or lease.
+    /// Creates the stored form of a value that is about to be written. The key has no TTL or lease.
     pub(super) fn from_value(value: &ByteString) -> Self {
         Self {
             value: value.clone(),
@@ -88,7 +88,6 @@ fn to_range(prefix: &str) -> KeyRange {
 }
 
 impl KeyRights<'_> {
-    /// Returns whether the caller has `permission` on a key.
     pub(super) fn permits_key(&self, permission: Permission, key: &[u8]) -> bool {
         match (self, permission) {
             (Self::Nothing, _) => false,
@@ -152,8 +151,8 @@ impl Store {
         }
     }
 
-    /// Returns the keys below a prefix that are neither hidden nor temporary. Each key or directory visited decrements
-    /// `budget`. Returns `None` if the budget runs out.
+    /// Returns the keys below a prefix, except hidden keys and keys with a TTL or a lease. Each key
+    /// or directory visited decrements `budget`. Returns `None` if the budget runs out.
     pub(super) fn list_owned(
         &self,
         api: Api,
@@ -163,7 +162,8 @@ impl Store {
         self.list_visible(api, prefix, false, budget)
     }
 
-    /// Returns the non-hidden keys below a prefix, or `None` if that takes visiting more than `budget` keys and directories.
+    /// Returns the non-hidden keys below `prefix`. Each visited key or directory uses one unit of
+    /// `budget`. Returns `None` if the budget runs out.
     pub(super) fn list_visible(
         &self,
         api: Api,

@@ -22,10 +22,12 @@ pub(super) const RECORDS_MAX: usize = 10_000;
 /// Maximum number of tracked prefixes per keyspace. The same limit applies to the entries in `KnownPrefixes::owners`.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
-/// Number of recent commands whose results are kept to detect retries.
+/// Number of recent commands whose results are kept, so that a retried command is not applied
+/// twice.
 const RESULTS_MAX: usize = 4096;
 
-/// The records of one class, ordered by ID. They stay encoded, so that the size limit also bounds their memory use.
+/// The audit records of one `RecordClass`, ordered by ID. They are stored encoded, so that the
+/// log's size limit also bounds their memory use.
 #[derive(Clone, Default)]
 pub(super) struct RecordQueue {
     pub(super) records: Vector<(u64, Bytes)>,
@@ -40,7 +42,8 @@ pub(super) struct PrefixOwner {
     pub(super) index: u64,
 }
 
-/// The prefixes of one keyspace that are tracked or secret, and the keys file that was last applied to each prefix.
+/// The audit log's per-prefix settings for one keyspace: whether changes are recorded, whether
+/// values are secret, and which keys file was last applied.
 #[derive(Clone, Default)]
 pub(super) struct KnownPrefixes {
     pub(super) tracked: PrefixSet,
@@ -52,7 +55,8 @@ pub(super) struct KnownPrefixes {
 /// The state that only a [`HistoryCommand`](super::HistoryCommand) changes.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
-    /// The prefixes of each keyspace, indexed by [`Api`].
+    /// The tracked prefixes, secret prefixes and prefix owners of each keyspace, indexed by
+    /// [`Api`].
     pub(super) prefixes: [KnownPrefixes; 2],
     /// The idempotency tokens and results of recent commands, oldest first.
     pub(super) results: Vector<([u64; 2], AppliedChange)>,
@@ -85,12 +89,14 @@ impl AuditLog {
         &mut Arc::make_mut(&mut self.head).prefixes[api as usize]
     }
 
-    /// Returns whether a record was ever added. An unused log is left out of images and hashes.
+    /// Returns whether a record was ever added. Until then, the audit log is left out of snapshots
+    /// and of the store's hash.
     pub(super) fn is_used(&self) -> bool {
         self.last_id > 0
     }
 
-    /// Appends an encoded record, and evicts the oldest records while its class exceeds the count or size limit.
+    /// Appends an encoded record to the queue of `class`. Evicts that queue's oldest records until
+    /// it is within its count and size limits.
     pub(super) fn push(&mut self, class: RecordClass, id: u64, encoded: Bytes) {
         let queue = &mut Arc::make_mut(&mut self.queues)[class as usize];
         queue.bytes += encoded.len();
@@ -105,7 +111,7 @@ impl AuditLog {
         }
     }
 
-    /// Returns the encoded records with a higher ID than `after`, the oldest first.
+    /// Returns the encoded records whose ID is higher than `after`, oldest first.
     pub(super) fn list_after(&self, after: u64) -> Vec<&(u64, Bytes)> {
         let newest_first = self.queues.iter().map(|queue| queue.records.iter().rev());
         let mut found: Vec<_> = newest_first
@@ -122,7 +128,8 @@ impl AuditLog {
         })
     }
 
-    /// Stops tracking at and below a prefix, and erases the values of its keys from all records.
+    /// Stops auditing the keys at and below `prefix`, and erases their values from all audit
+    /// records.
     pub(super) fn untrack(&mut self, api: Api, prefix: &str) {
         let known = self.prefixes_mut(api);
         known.tracked.remove_within(prefix);
@@ -157,8 +164,8 @@ impl AuditLog {
 }
 
 impl KnownPrefixes {
-    /// Returns the keys file that was last applied to the prefix of `key`. Returns `None` if `modified` shows that the
-    /// key has been written since.
+    /// Returns the name of the file that `etcdctl apply` last applied to the prefix of `key`.
+    /// Returns `None` if the key's last write, at index `modified`, came after that apply.
     pub(super) fn find_file(&self, key: &str, modified: u64) -> Option<&str> {
         let owner = list_ancestors(key).find_map(|prefix| self.owners.get(prefix))?;
         (modified <= owner.index).then_some(owner.file.as_str())
@@ -179,7 +186,8 @@ impl KnownPrefixes {
     }
 
     fn remove_owners(&mut self, prefix: &str) {
-        // End the range at `0`, which follows `/` in ASCII, to select exactly the nested prefixes.
+        // Select exactly the prefixes below `prefix`. The range ends at the character `0`, because
+        // that follows `/` in ASCII.
         let within = (self.owners).range(format!("{prefix}/")..format!("{prefix}0"));
         let within: Vec<String> = within.map(|(inner, _)| inner.clone()).collect();
         for inner in within.iter().map(String::as_str).chain([prefix]) {
@@ -209,7 +217,8 @@ impl Store {
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Omit `since` below cluster version 6, so that the encoding matches that of members running 0.3.0.
+            // Omit `since` below cluster version 6, because members running 0.3.0 lack the field
+            // and all members must encode the record identically.
             record.since = None;
         }
 

@@ -41,7 +41,8 @@ impl Store {
         self.plan_order(command).map(drop)
     }
 
-    /// Returns the keyspace that a command affects, or `None` for the undo of an unknown change or of a change without keys.
+    /// Returns the keyspace that a command affects. For an undo, returns `None` if the change to
+    /// undo is unknown or touched no keys.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         match order {
             HistoryOperation::Apply(request) => Some(request.wanted.api),
@@ -55,7 +56,8 @@ impl Store {
         }
     }
 
-    /// Executes a command, unless it is a retry or is refused. On success, [`Store::find_order_result`] returns the result.
+    /// Executes an apply, undo, track or untrack command. Does nothing if the command was already
+    /// executed or is refused. After a success, [`Store::find_order_result`] returns the result.
     pub(in crate::store) fn apply_order(
         &mut self,
         command: &HistoryCommand,
@@ -203,8 +205,9 @@ impl Store {
     }
 
     fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
-        // Refuse a prefix that is itself a key and has no keys below it. With a budget of 0, `list_owned` returns `Some`
-        // only if there is nothing below the prefix.
+        // Refuse a prefix that is itself a key and has no keys below it. `list_owned` serves as an
+        // emptiness test here: with a limit of 0, it returns `Some` only if there is nothing below
+        // the prefix.
         if self.find_stored(api, prefix.as_bytes()).is_some()
             && self.list_owned(api, prefix, &mut 0).is_some()
         {

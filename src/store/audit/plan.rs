@@ -1,4 +1,5 @@
-//! Computing the diff of an apply or an undo. All checks happen here, so that executing it cannot fail halfway.
+//! Computes the diff of an apply or an undo. All checks happen here, so that writing the keys
+//! cannot fail halfway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ const PREFIX_BYTES_MAX: usize = 1024;
 const NAMED_MAX: usize = 20;
 
 impl Store {
-    /// Returns the diff between the stored keys and `wanted`. Fails unless the caller has `permission` on all of its prefixes.
+    /// Returns the diff between the stored keys and `wanted`. Fails unless the caller has
+    /// `permission` on every prefix in `wanted`.
     pub(crate) fn compare_prefixes(
         &self,
         caller: &Principal,
@@ -112,8 +114,11 @@ impl Store {
     }
 
     /// Plans to rewrite a hook's definition with its unchanged value, so that `caller` is recorded
-    /// as its authenticated author. Returns `None` if `key` defines no hook, if it already has such
-    /// an author, or if the caller does not qualify as one.
+    /// as its authenticated author. Returns `None` if any of these holds:
+    ///
+    /// - `key` defines no hook.
+    /// - The definition already has an authenticated author.
+    /// - `caller` cannot be recorded as an authenticated author.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -157,8 +162,9 @@ impl Store {
                     Some(inverse) => keys.push(inverse),
                     // Report a conflict, because the key to remove has since been given a TTL or a lease.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // Write the unchanged value again. The original change only gave the key an
-                    // authenticated author, and this write reverts that.
+                    // Write the key although its value stays the same. The original change only
+                    // marked the value as written by an authenticated author, and this write
+                    // removes that mark.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }
@@ -227,7 +233,8 @@ impl Store {
         }
     }
 
-    /// Returns the prefixes of an audit record, or all tracked prefixes if the record has none.
+    /// Returns the key prefixes that an audit record names. If it names none, returns all prefixes
+    /// whose changes the history records.
     pub(super) fn find_prefixes(&self, record: &AuditRecord) -> PrefixSet {
         if record.prefixes.is_empty() {
             return self.audit.tracked(record.api).clone();
@@ -262,7 +269,8 @@ impl Store {
         emptied.map(|prefix| to_shown(prefix).to_owned())
     }
 
-    /// Fails unless the v2 tree can hold `keys` after the removals in `change`. Returns the keys' ancestor directories.
+    /// Checks that `keys` can be written to the v2 tree after the removals in `change`. For
+    /// example, no path may be both a file and a directory. Returns the keys' ancestor directories.
     fn check_tree<'a>(
         &self,
         keys: &BTreeSet<&'a str>,
@@ -327,7 +335,7 @@ fn parse_exactly(key: &str) -> Result<Path, ChangeRefusal> {
     Ok(path)
 }
 
-/// Fails unless a prefix can be tracked.
+/// Fails unless `prefix` is valid as a prefix whose changes the audit log records.
 pub(super) fn check_prefix(api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
     if prefix.len() > PREFIX_BYTES_MAX || prefix.ends_with('/') {
         let reason = format!("a prefix has at most {PREFIX_BYTES_MAX} bytes, and no final slash");

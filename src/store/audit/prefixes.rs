@@ -44,7 +44,7 @@ impl PrefixSet {
         self.find(format!("{prefix}/").as_bytes())
     }
 
-    /// Returns the first prefix that sorts after `key`, with its trailing slash.
+    /// Returns the first prefix in the set that sorts after `key`. The result ends with a slash.
     pub(super) fn find_start_after(&self, key: &[u8]) -> Option<&[u8]> {
         self.starts.get(self.count_up_to(key)).map(String::as_bytes)
     }

@@ -1,4 +1,5 @@
-//! The preview that `diff` and `apply` show: the keys that would change, and the keys file that each last came from.
+//! The preview that `diff` and `apply` show. It lists each key that would change, with the keys
+//! file that last set the key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use crate::store::Store;
 const SEARCHED_MAX: usize = 1000;
 
 impl Store {
-    /// Returns the diff between the stored keys and `wanted`. Fails unless the caller may read all of its prefixes.
+    /// Returns the diff between the stored keys and `wanted`. Fails unless the caller may read
+    /// every prefix in `wanted`.
     pub(crate) fn preview_change(
         &self,
         caller: &Principal,
@@ -113,7 +115,8 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // Default to the file that owns the prefix, in case the history has no earlier change of the key.
+                    // This record is an undo, so an earlier record determines which file owns the
+                    // key. Until that record is found, assume the file that owns the prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

@@ -1,9 +1,9 @@
 //! Authorship proofs: evidence that an authenticated caller wrote a key's current value while
 //! access control was on.
 //!
-//! Proofs are recorded from cluster version 6 on, and only for tracked keys. A proof refers to one
-//! version of its key, so any write that does not renew the proof invalidates it. Proofs are stored
-//! separately from the audit records, and outlive them.
+//! Proofs exist from cluster version 6 on, and are created only for keys whose changes the audit
+//! log records. A proof covers one version of its key, so each later write needs a new proof.
+//! Proofs are stored separately from the audit records, and outlive them.
 
 use std::collections::BTreeSet;
 
@@ -26,21 +26,23 @@ pub(super) struct Proofs {
     hash: u64,
 }
 
-/// A key that an ordinary write may have changed.
+/// A key's state before and after a client write other than `apply` or `undo`. The two states may
+/// be equal.
 pub(super) struct WrittenKey {
     pub(super) key: ByteString,
     pub(super) before: Option<StoredKey>,
     pub(super) after: Option<StoredKey>,
 }
 
-/// The policy that decides for which written values the caller counts as the author. It covers
-/// ordinary writes, not `apply` or `undo`.
+/// The rule that decides which of the written values are attributed to the caller. It applies to
+/// ordinary writes, not to `apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
-    /// No value is attributed, because the write skipped access control. A member's own command is an example.
+    /// The caller counts as the author of none of the values, because the write skipped access
+    /// control. A command that a member issues itself is an example.
     None,
-    /// Only changed values are attributed, because a write such as a TTL refresh keeps a value that its caller may never
-    /// have seen.
+    /// The caller is the author only of the values that the write changes. For example, a TTL
+    /// refresh keeps a value that the caller may never have seen.
     ChangedValues,
     AllValues,
 }
@@ -50,12 +52,14 @@ impl Proofs {
         self.versions.iter()
     }
 
-    /// Returns the hash of all proofs, or `None` if there are none.
+    /// Returns a hash of the key versions that have an authenticated author, or `None` if there are
+    /// no such versions.
     pub(super) fn hash(&self) -> Option<u64> {
         (!self.versions.is_empty()).then_some(self.hash)
     }
 
-    /// Records that `version` of a key has an authenticated author. `None` removes the key's proof.
+    /// Records that `version` of `key` was written by an authenticated author. Passing `None`
+    /// removes that record.
     pub(super) fn set(&mut self, key: &[u8], version: Option<u64>) {
         let hash_of = |version| hash::numbers([hash::bytes(key), version]);
 
@@ -76,12 +80,14 @@ impl Store {
         !stored.is_temporary && proven == Some(&stored.modified)
     }
 
-    /// Returns whether values that `caller` applies now are recorded as having an authenticated author.
+    /// Returns whether a change that `caller` applies now would be recorded with an authenticated
+    /// author.
     pub(crate) fn can_prove(&self, caller: &Principal) -> bool {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys of a planned change whose current values have an authorship proof.
+    /// Lists the keys in the planned change `record` whose current values were written by an
+    /// authenticated caller.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -89,10 +95,10 @@ impl Store {
             .collect()
     }
 
-    /// Updates the authorship proofs after an apply or an undo has written its keys.
+    /// Records which keys have an authenticated author, after an apply or an undo has written them.
     pub(super) fn prove_order(&mut self, record: &AuditRecord, caller: &Principal) {
-        // For an undo, give a proof only to keys that had one before the undone change. The caller of the undo is not the
-        // author of the restored values.
+        // After an undo, mark a key's author as authenticated only if it was so marked before the
+        // undone change. The caller of the undo is not the author of the restored values.
         let restored = record
             .undoes
             .map(|id| self.audit.find(id).unwrap_or_default().proven_before);
@@ -110,7 +116,8 @@ impl Store {
         }
     }
 
-    /// Updates the authorship proofs after an ordinary write. Returns the keys that had a proof before the write.
+    /// Updates the proofs that an authenticated caller wrote each key, after a write other than
+    /// `apply` or `undo`. Returns the keys that had a proof before the write.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -136,7 +143,8 @@ impl Store {
                 let is_from_caller = match authorship {
                     Authorship::None => false,
                     Authorship::ChangedValues => !keeps_value,
-                    // Require that `modified` has changed, because a retry with an idempotency key succeeds without writing.
+                    // Count the caller as the author only if the key was really written, as
+                    // `modified` shows. A retry with an idempotency key succeeds without writing.
                     Authorship::AllValues => before
                         .as_ref()
                         .is_none_or(|old| old.modified != new.modified),
@@ -149,7 +157,8 @@ impl Store {
         proven_before
     }
 
-    /// Removes the stale proofs of untracked keys that have since been overwritten or deleted.
+    /// Forgets that an authenticated caller wrote a key, if the key has since been overwritten or
+    /// deleted. Covers only keys whose changes the audit log no longer records.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 
@@ -166,8 +175,10 @@ impl Store {
             .is_some_and(|stored| self.is_proven(api, key, &stored))
     }
 
-    /// Returns whether only authenticated callers can write a key now. This stands in for checking the caller, which the log
-    /// entry of a v2 write does not identify.
+    /// Returns whether the current access rules forbid anonymous writes to `key`.
+    ///
+    /// The log entry of a v2 write does not identify its caller, so the rules are used to infer
+    /// that the caller was authenticated.
     fn excludes_guests(&self, api: Api, key: &ByteString) -> bool {
         if !self.access.enabled {
             return false;
@@ -176,7 +187,8 @@ impl Store {
             return true;
         }
 
-        // Check the parent too, because write access to a directory is enough to create an in-order key in it.
+        // Check the parent too, because write access to a directory is enough to create an
+        // automatically numbered key in it with `POST`.
         let key = key.to_text();
         let parent = list_ancestors(&key).next().unwrap_or("/");
         let guest = &Principal::Anonymous;

@@ -129,7 +129,8 @@ impl Store {
     }
 }
 
-/// Reduces a record to the readable keys at or below `key`. Returns `None` if no key remains.
+/// Filters a record's keys down to those that the caller may read and that are at or below `key`.
+/// Returns `None` if no key remains.
 fn redact(
     mut record: AuditRecord,
     rights: &KeyRights<'_>,

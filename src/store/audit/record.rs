@@ -9,13 +9,15 @@ use crate::fleet::history::{ByteString, KeyDiff};
 /// Maximum total size of the keys and values in one record.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;
 
-/// A category of records. Each has its own retention limits, so that a caller cannot evict a more privileged caller's records.
+/// A category of audit records. Each category has its own retention limits, so that a flood of
+/// ordinary records cannot evict the records of more privileged actions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum RecordClass {
     #[default]
     Keys,
     Administration,
-    /// Administrative actions that do not require root: enrolments, reboots, and tracking a prefix as part of an apply.
+    /// Administrative actions that do not require root: enrolments, reboots, and an `apply` that
+    /// adds a prefix to the audited keys.
     Routine,
 }
 
@@ -33,17 +35,19 @@ pub(super) struct AuditRecord {
     pub(super) api: Api,
     pub(super) index: u64,
     pub(super) undoes: Option<u64>,
-    /// The prefixes that an apply covers. An undo has the prefixes of the apply that it reverts.
+    /// The key prefixes that an `etcdctl apply` covers. The record of an undo has the same prefixes
+    /// as the change that it reverts.
     pub(super) prefixes: Vec<String>,
     /// Whether some changed keys were left out to keep the record within [`RECORD_BYTES_MAX`].
     pub(super) is_truncated: bool,
     pub(super) keys: Vec<KeyDiff>,
-    /// The index or revision before a change of keys. It is stored from cluster version 6 on.
+    /// The v2 index or v3 revision just before this change of keys. It is stored from cluster
+    /// version 6 on.
     pub(super) since: Option<u64>,
     /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose previous values had an authenticated author. An undo restores that status
-    /// with the values.
+    /// The keys whose previous values were written by an authenticated author. An undo marks the
+    /// restored values of these keys as authenticated again.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 

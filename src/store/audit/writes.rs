@@ -1,7 +1,9 @@
-//! Audit records of ordinary writes, as opposed to `apply` and `undo`, below tracked prefixes.
+//! Records ordinary writes (not `apply` or `undo`) in the audit log, if their keys are below a
+//! prefix that the audit log tracks.
 //!
-//! A log entry carries its author only if the write may be recorded, so other writes have no overhead. A write that was
-//! proposed just before its prefix became tracked is refused, and the member proposes it again with the author.
+//! To avoid overhead, a Raft log entry carries its author only if it may change a tracked key. A
+//! write proposed just before its prefix became tracked therefore has no author. The store refuses
+//! that write, and the member proposes it again with the author.
 
 use std::sync::Arc;
 
@@ -16,7 +18,7 @@ use crate::store::tree::reserved;
 use crate::store::{Command, CommandId, Error, Event, Outcome, Path, Stamped, Store};
 
 impl Store {
-    /// Returns whether a v2 command may change a tracked key.
+    /// Returns whether a v2 command may change a key whose changes the audit log records.
     #[inline]
     pub(crate) fn is_tracked_command(&self, command: &Command) -> bool {
         !self.audit.tracked(Api::V2).is_empty() && self.reaches_tracked_path(command)
@@ -25,8 +27,9 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Compare bytes rather than path components, so the key `/a` also overlaps the prefix `/ab`. Such a false
-        // positive only adds an unneeded author to the log entry.
+        // Compare bytes rather than path components, although the key `/a` then also matches the
+        // prefix `/ab`. A false match is harmless: the log entry merely carries an author that is
+        // not needed.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -59,7 +62,8 @@ impl Store {
         }
     }
 
-    /// Returns whether a v3 operation may change a tracked key. Keys that only ever have a lease do not count.
+    /// Returns whether a v3 operation may change a key whose changes the history records. A key
+    /// counts only if it exists without a lease before or after the operation.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()
@@ -95,7 +99,8 @@ impl Store {
         }
     }
 
-    /// Applies a v2 command that may change a tracked key, and records the changes.
+    /// Applies a v2 command that may change a key that the audit log tracks, and records the
+    /// changes in that log.
     #[inline(never)]
     pub(in crate::store) fn apply_tracked_command(
         &mut self,
@@ -108,7 +113,9 @@ impl Store {
             return Err(self.rules_changed_error());
         }
 
-        // Save the old state for the diff. For a single key, save only its node: a cloned tree would force a copy on write.
+        // Save the old state, so that the audit record can show what changed. For a single key,
+        // save only its node, because cloning the tree would force the write to copy the shared
+        // parts.
         let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
         let is_single =
             command.path().is_some() && !old_node.as_ref().is_some_and(|node| node.is_directory());
@@ -162,8 +169,10 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Returns a record of the tracked keys that will expire with a directory. They are recorded when the TTL is set, because
-    /// the expiry itself has no caller to name.
+    /// Returns a history record of the tracked keys that will expire with `directory`.
+    ///
+    /// The record is made when the directory's TTL is set, so that it can name the caller. The
+    /// expiry itself has no caller.
     fn describe_directory_ttl(&self, directory: &Path) -> AuditRecord {
         let tracked = self.audit.tracked(Api::V2);
         let below = self.tree.below(directory);
@@ -183,7 +192,8 @@ impl Store {
         }
     }
 
-    /// Executes a v3 operation that may change a tracked key, and records the changes.
+    /// Executes a v3 operation that may change audited keys, and records those changes in the audit
+    /// log.
     #[inline(never)]
     pub(in crate::store) fn execute_tracked_operation(
         &mut self,
@@ -228,7 +238,8 @@ impl Store {
         Ok(reply)
     }
 
-    /// Updates the authorship proofs of the written keys, and returns an audit record of the keys that changed.
+    /// Records whether each written key now has an authenticated author. Returns an audit record of
+    /// the keys that changed.
     fn settle_write(
         &mut self,
         api: Api,

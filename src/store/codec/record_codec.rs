@@ -43,9 +43,9 @@ mod kind {
     pub(super) const UNABLE: u8 = 5;
 }
 
-/// The number of the snapshot format that includes the fields added in cluster version 5. It is
-/// written after a zero byte. Format 1 starts with a nonzero revision, so the decoder can tell the
-/// formats apart.
+/// The version number of the snapshot format that includes the fields added in cluster version 5. A
+/// zero byte precedes this number. That distinguishes the format from format 1, which has no
+/// version number and starts with a nonzero revision.
 const FORMAT: u8 = 2;
 
 // Do not reorder these lists: each enum variant is encoded as its position in its list.
@@ -391,8 +391,9 @@ fn put_registration(out: &mut Vec<u8>, host: &Registration) {
     put_view(out, &host.view);
     put_text(out, &host.reason);
     put_optional(out, host.applied, put_number);
-    // Encode `turn` and `holder` as one list. Without a holder, the list's length is 0 or 1, which
-    // matches the presence flag that cluster version 4 writes for `turn`.
+    // Encode `turn` and `holder` as one list, to stay compatible with cluster version 4. That
+    // version has no holder, and writes a presence flag for `turn`. The flag has the same encoding
+    // as a list length of 0 or 1.
     let turn = host.turn.into_iter().chain(host.holder);
     put_length(out, turn.clone().count());
     turn.for_each(|number| put_number(out, number));

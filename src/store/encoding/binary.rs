@@ -13,7 +13,6 @@ use crate::store::Path;
 #[error("{0}")]
 pub struct Malformed(pub(crate) &'static str);
 
-/// The error for truncated input.
 pub(crate) const SHORT: Malformed = Malformed("truncated");
 
 /// Appends a number as an unsigned LEB128 varint.
@@ -111,7 +110,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the next `N` bytes into an array.
     pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let (bytes, rest) = self.rest.split_first_chunk().ok_or(SHORT)?;
         self.rest = rest;

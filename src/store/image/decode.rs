@@ -38,7 +38,7 @@ pub enum ImageError {
     /// The input does not start with the magic bytes of a store image.
     #[error("not an image of a store")]
     Foreign,
-    /// The image has a format version that this release does not support.
+    /// The image's format number is unknown, typically because a newer release wrote the image.
     #[error("the image of the store has format {0}; this version reads up to format {latest}", latest = ClusterVersion::LATEST)]
     Version(u32),
     /// The image is truncated or contains invalid data.
@@ -271,8 +271,8 @@ impl Decoder {
                     return Err(Malformed("the history is out of order"));
                 }
 
-                // If the tree holds the same value as the event, share one allocation between them
-                // to save memory, as the original store did.
+                // If the tree holds the same value as the event, share one allocation to save
+                // memory. The store from which the snapshot was taken shared it too.
                 if let Some(node) = self.store.tree.get(&event.node.path)
                     && node.value == event.node.value
                 {

@@ -33,14 +33,13 @@ enum Record<'a> {
     Request(&'a AnsweredRequest),
     /// A file or directory of the v2 tree.
     Node(&'a Path, &'a Node),
-    /// The write counters, the index of the last dropped event, and the number of events that
-    /// follow.
+    /// The header of the v2 watch history: the write counters, the index of the last dropped event,
+    /// and the number of `Event` records that follow.
     History(&'a Store),
     /// An event of the v2 watch history.
     Event(&'a Event),
     /// An encoded part of the audit log.
     Audit(Bytes),
-    /// A part of the v3 state.
     V3(mvcc::image::Record<'a>),
 }
 

@@ -4,7 +4,7 @@
 use crate::store::mvcc::Revision;
 use crate::store::{Path, Store, reserved};
 
-/// A summary of a store: its v2 index, v3 revision, members, and numbers of keys and leases.
+/// A summary of a store's position and size, without its keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     pub(crate) index: u64,
@@ -18,8 +18,8 @@ pub(crate) struct Outline {
     pub(crate) leases: usize,
 }
 
-/// A running count of the client keys read from a snapshot image, with the last path for checking
-/// their order.
+/// A running count of the v2 keys read from a snapshot, excluding internal keys. It also remembers
+/// the last path, to check that the keys are sorted.
 #[derive(Default)]
 pub(super) struct NodeTally {
     pub(super) client_keys: usize,
@@ -27,7 +27,6 @@ pub(super) struct NodeTally {
 }
 
 impl Store {
-    /// Returns a summary of the store.
     pub(crate) fn outline(&self) -> Outline {
         let mut members: Vec<_> = self.members().map(|member| member.name.clone()).collect();
         members.sort();

@@ -6,11 +6,12 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
-/// Number of changes per block, rounded up to a whole revision. A watch that starts inside a block scans up to about this
-/// many changes linearly to reach the next block.
+/// Number of changes per block, rounded up so that no revision is split. It also roughly bounds the
+/// linear scan of a watch that starts in the middle of a block.
 const BLOCK_CHANGES: usize = 1024;
 
-/// The blocks of a keyspace's history. `T` holds the sorted changes of one block.
+/// A keyspace's change history, split into blocks of consecutive revisions that watches can search
+/// by key range. `T` holds the sorted changes of one block.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blocks<T> {
     /// The complete blocks, keyed by their first revision.
@@ -31,8 +32,9 @@ pub(super) struct Block<T> {
 impl<T> Blocks<T> {
     /// Adds the next revision, which has `count` changes.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
-        // Give a large revision its own block. A watch that starts in the middle of a block cannot search it, and would
-        // have to scan the large revision linearly.
+        // Start a new block for a revision with many changes, so that watches can binary-search
+        // those changes. A watch that starts in the middle of a block has to scan the rest of the
+        // block linearly.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }

@@ -15,7 +15,8 @@ use crate::store::encoding::binary::{
 };
 use crate::store::encoding::{self, COMMAND_CAPACITY_BYTES};
 
-/// Maximum nesting depth of transactions that the decoder accepts. It exceeds the depth that validation allows.
+/// Maximum nesting depth of transactions that the decoder accepts. It exceeds the depth that
+/// validation allows, so every valid request can be decoded.
 const DEPTH_MAX: usize = 130;
 
 /// The type tags that form the first byte of an encoded operation.

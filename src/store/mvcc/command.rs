@@ -9,8 +9,8 @@ use super::{KeyRange, KeyValue, LeaseId, Permission, Range, RangeView, Revision}
 use crate::access::Principal;
 use crate::cluster::MemberId;
 
-/// An operation in the Raft log, with its caller. It is authorized when it is applied, so that a lagging member cannot allow
-/// it under outdated access rules.
+/// An operation in the Raft log, with its caller. Permissions are checked when the entry is
+/// applied, so that a lagging member cannot allow the operation under outdated access rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Submission {
     pub(crate) caller: Principal,
@@ -27,7 +27,7 @@ pub(crate) struct Renewals {
 /// A change of the v3 state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// An operation on keys.
+    /// Reads, writes or deletes keys, possibly in a transaction.
     Kv(Op),
     /// Makes all revisions before the given revision unreadable.
     Compact(Revision),
@@ -48,8 +48,9 @@ pub enum Operation {
         member: MemberId,
         url: Option<String>,
     },
-    /// Expires leases, compacts automatically (below cluster version 4), and frees compacted versions, each in a bounded
-    /// step. Only the leader proposes this operation.
+    /// Expires leases and frees compacted versions. Below cluster version 4, also compacts
+    /// automatically. Each of these tasks does a limited amount of work per operation. Only the
+    /// leader proposes this operation.
     Maintain,
 }
 

@@ -18,7 +18,8 @@ use crate::store::encoding::binary::{
 };
 use crate::store::encoding::hash;
 
-/// The highest revision that an image may contain. It leaves ample room below integer overflow.
+/// The highest revision that a snapshot may contain. It is low enough that later writes cannot
+/// overflow the revision.
 const REVISION_MAX: Revision = Revision::MAX / 2;
 
 const OUT_OF_ORDER: Malformed = Malformed("the v3 keyspace is out of order");
@@ -41,7 +42,7 @@ pub(in crate::store) enum Record<'a> {
 }
 
 impl State {
-    /// Returns the records that make up the state's image, in the order in which they are written.
+    /// Returns the snapshot records of the v3 state, in the order in which they are written.
     pub(in crate::store) fn records(&self) -> impl Iterator<Item = Record<'_>> + Send {
         let changes = self
             .keyspace
@@ -204,9 +205,9 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // Use a set to count the keys written at revision `swept`. Compaction has freed their
-            // earlier versions, so `version == 1` cannot identify a key's first appearance in the
-            // image.
+            // Use a set to count the keys written at `swept`, the revision up to which compaction
+            // has freed memory. Their earlier versions are gone, so a key's first record in the
+            // snapshot need not have `version == 1`.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

@@ -16,7 +16,8 @@ use crate::store::encoding::hash;
 /// A revision of the keyspace. It is signed, as in the API.
 pub type Revision = i64;
 
-/// Approximate memory overhead of a key version, which counts towards the quota in addition to its key and value.
+/// The approximate memory overhead of one key version, in bytes. The quota counts it in addition to
+/// the key and the value.
 const VERSION_BYTES: usize = 256;
 
 /// Number of changes that one call of [`Keyspace::sweep`] processes, rounded up to a whole revision.
@@ -28,7 +29,7 @@ const RETENTION: Duration = Duration::from_secs(600);
 /// Total size of old versions above which automatic compaction drops the versions older than [`RETENTION`].
 const PAST_BYTES_MAX: usize = 64 << 20;
 
-/// The granularity with which the times of revisions are recorded for automatic compaction.
+/// The resolution of the revision timestamps that automatic compaction uses.
 const MARK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
@@ -75,7 +76,8 @@ pub(super) struct Versions {
     past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
 }
 
-/// The changes of a block, each with its original position: first the puts, then the deletions, both sorted by key.
+/// The changes in one block of the history, sorted for searching: first the puts by key, then the
+/// deletions by key. Each change is paired with its original position.
 pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
 
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
@@ -96,7 +98,8 @@ pub struct Keyspace {
     pub(super) marks: OrdMap<ClusterTime, Revision>,
     live_bytes: usize,
     past_bytes: usize,
-    /// The sum of the hashes of all versions.
+    /// The sum of the hashes of all key versions. It is part of the store hash that members
+    /// compare.
     pub(super) hash: u64,
 }
 
@@ -168,22 +171,23 @@ impl Versions {
         }
 
         let past = self.past.get(key)?;
-        // Search for the upper bound, with a comparison that never reports equality. One revision can have several
-        // versions of a key, and the last one counts.
+        // Find the last version at or before `revision`. One revision can hold several versions of
+        // a key, so the comparison never reports equality, which makes the search end after all of
+        // them.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
             .filter(|version| !version.is_tombstone())
     }
 
-    /// Returns whether a range has more than `count` current keys or, if `with_past`, more than `count` keys with old versions.
+    /// Returns whether `range` has more than `count` current keys. With `with_past`, also returns
+    /// true if more than `count` keys in `range` have old versions.
     pub(super) fn has_more_than(&self, range: &KeyRange, with_past: bool, count: usize) -> bool {
         self.current(range).nth(count).is_some()
             || with_past && within(&self.past, range).nth(count).is_some()
     }
 }
 
-/// Returns the entries of `map` in a range.
 fn within<'a, V>(
     map: &'a OrdMap<Bytes, V>,
     range: &'a KeyRange,
@@ -271,7 +275,7 @@ impl Keyspace {
             .collect()
     }
 
-    /// Returns the versions that a revision has written.
+    /// Returns the key versions that were written at `revision`.
     pub(in crate::store) fn list_changes_at(&self, revision: Revision) -> &[Arc<KeyValue>] {
         self.changes.get(&revision).map_or(&[], Arc::as_ref)
     }
@@ -302,7 +306,7 @@ impl Keyspace {
         self.past_bytes
     }
 
-    /// Fails unless `revision` can be read.
+    /// Fails if `revision` is in the future or has been compacted.
     pub(super) fn check_readable(&self, revision: Revision) -> Result<(), Error> {
         if revision > self.revision {
             Err(Error::FutureRevision)
@@ -347,7 +351,8 @@ impl Keyspace {
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
-                // Keep only one mark older than `RETENTION`, because automatic compaction uses only the newest such mark.
+                // Drop the recorded (time, revision) pairs that are older than `RETENTION`, except
+                // for the newest of them, which automatic compaction needs.
                 while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
                     self.marks = self.marks.without_min().1;
                 }
@@ -357,7 +362,8 @@ impl Keyspace {
         self.marks.insert(end, self.revision);
     }
 
-    /// Appends the changes of `revision` to the history. It must be higher than all recorded revisions.
+    /// Appends the changes of `revision` to the history. `revision` must be higher than all
+    /// recorded revisions.
     pub(super) fn record(&mut self, revision: Revision, changes: Arc<[Arc<KeyValue>]>) {
         self.blocks.add(revision, changes.len());
         self.changes.insert(revision, changes);
@@ -381,7 +387,8 @@ impl Keyspace {
         self.aged_revision(now)
     }
 
-    /// Returns the last revision that is older than [`RETENTION`], unless it is compacted.
+    /// Returns the newest revision that is older than [`RETENTION`]. Returns `None` if there is
+    /// none, or if that revision is already compacted.
     pub(super) fn aged_revision(&self, now: ClusterTime) -> Option<Revision> {
         let aged = self.marks.iter();
         let (_, revision) = aged.rev().find(|(end, _)| now.since(**end) >= RETENTION)?;
@@ -411,14 +418,16 @@ impl Keyspace {
             for change in changes.iter() {
                 self.prune(&change.key);
             }
-            // Keep the changes of the swept revision itself: a watch may start there, and must get its deletions too.
+            // Keep the changes at exactly `self.swept`, because a watch may still start at that
+            // revision, and must get the deletions made in it.
             if revision < self.swept {
                 self.changes.remove(&revision);
             }
         }
     }
 
-    /// Drops the versions of a key that are invisible to reads and watches at the swept revision or later.
+    /// Frees the old versions of `key` that no read or watch at revision `self.swept` or later can
+    /// see.
     fn prune(&mut self, key: &[u8]) {
         let Versions {
             live,
@@ -444,13 +453,15 @@ impl Keyspace {
         past_by_key.remove(key);
     }
 
-    /// Jumps to `revision` and compacts there. After a restore, this forces clients that have seen lost revisions to list again.
+    /// Advances to `revision`, and marks all earlier revisions as compacted. Used after a restore,
+    /// so that clients that have seen revisions missing from the backup must list their keys again.
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.revision = revision;
         self.compacted = revision;
     }
 
-    /// Returns the versions that predate the history in `changes`. Each key has at most one.
+    /// Returns the key versions that were written before the oldest revision in `changes`. Each key
+    /// has at most one such version.
     pub(super) fn base(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
         let past = self.versions.past.values().filter_map(Vector::front);
         past.chain(self.versions.live.values())

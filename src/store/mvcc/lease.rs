@@ -17,7 +17,7 @@ pub(super) const TTL_MIN: i64 = 2;
 /// The maximum lease TTL in seconds, as in etcd.
 pub(super) const TTL_MAX: i64 = 9_000_000_000;
 
-/// Bytes that a lease counts towards the quota.
+/// The number of bytes that each lease adds to the store's size for the quota.
 const LEASE_BYTES: usize = 128;
 
 /// The TTL and deadline of a lease. Its attached keys are stored in `Leases`.
@@ -57,7 +57,7 @@ pub(crate) struct Leases {
     keys: OrdSet<(LeaseId, Bytes)>,
     /// The Raft term of the last applied v3 entry, used to detect a new leader.
     pub(super) term: u64,
-    /// The sum of the hashes of all leases.
+    /// The sum of the hashes of all leases. It is part of the store hash that members compare.
     pub(super) hash: u64,
 }
 
@@ -97,7 +97,7 @@ impl Leases {
         (deadline <= now).then_some(id)
     }
 
-    /// Creates a lease, and returns its TTL.
+    /// Creates a lease, and returns the granted TTL in seconds, which is at least `TTL_MIN`.
     pub(super) fn grant(&mut self, id: LeaseId, ttl: i64, now: ClusterTime) -> Result<i64, Error> {
         if id == 0 {
             return Err(Error::LeaseNotFound);
@@ -119,9 +119,11 @@ impl Leases {
         Ok(ttl)
     }
 
-    /// Records the Raft term of an entry. A new term restarts each lease's TTL, since nobody could renew it without a leader.
+    /// Records the Raft term of an entry. A new term restarts every lease's TTL, because clients
+    /// could not renew leases during the election.
     ///
-    /// A lease is extended only once per renewal, so that repeated elections do not keep a dead holder's lease alive.
+    /// A lease gets only one such extension between renewals, so that repeated elections do not
+    /// keep a dead client's lease alive.
     pub(super) fn enter_term(&mut self, term: u64, now: ClusterTime) {
         if std::mem::replace(&mut self.term, term) == term {
             return;
@@ -136,7 +138,8 @@ impl Leases {
         }
     }
 
-    /// Clears `is_extended` on all leases, so that the next leader restarts every TTL.
+    /// Makes the next leader restart the TTL of every lease, including leases that an earlier
+    /// leader has already extended.
     pub(super) fn allow_extensions(&mut self) {
         self.term = 0;
         for (id, mut lease) in self.clone().all() {

@@ -53,8 +53,9 @@ impl Store {
         Ok(())
     }
 
-    /// Returns a hash of the current v3 keys, the users and the roles. It leaves out what differs between members of etcd: the
-    /// history, and the password hashes, which each etcd 3.4 member salts independently.
+    /// Returns a hash of the current v3 keys, the users and the roles. It omits the history and the
+    /// password hashes, because both can differ between etcd members. (Each etcd 3.4 member salts
+    /// passwords independently.)
     pub(crate) fn hash_loaded(&self) -> u64 {
         let keys = self
             .v3
@@ -75,8 +76,9 @@ impl Store {
 
     /// Replays an operation from etcd's log. A failing operation has no effect.
     ///
-    /// `compacted` tracks etcd's compaction revision. The store may keep less history, but a read in a transaction must
-    /// fail only where it failed in etcd.
+    /// `compacted` is etcd's compaction revision, which this function updates. It replaces the
+    /// store's own, possibly higher, compaction revision during the replay. A read in a transaction
+    /// then fails only if it failed in etcd.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
         let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
         // Ignore the result, because no client waits for a replayed operation.

@@ -65,7 +65,8 @@ impl State {
         self.keyspace.bytes() + self.leases.bytes()
     }
 
-    /// Jumps to a much higher revision after a restore (see `Keyspace::skip_to`), and lets the next leader extend all leases.
+    /// Advances to `revision` after a restore from backup (see `Keyspace::skip_to`). Also makes the
+    /// next leader restart the TTL of every lease.
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.keyspace.skip_to(revision);
         self.leases.allow_extensions();
@@ -83,13 +84,12 @@ impl Store {
         self.version >= ClusterVersion::V3
     }
 
-    /// Returns the v3 keys.
+    /// Returns the v3 keys, including the old versions that compaction has not freed.
     #[doc(hidden)]
     pub fn keyspace(&self) -> &Keyspace {
         &self.v3.keyspace
     }
 
-    /// Returns the table of all v3 leases.
     pub(crate) fn leases(&self) -> &Leases {
         &self.v3.leases
     }

@@ -14,7 +14,7 @@ pub(super) const LONG_KEYS: usize = 500;
 pub struct Range {
     pub range: KeyRange,
     pub limit: i64,
-    /// The revision to read at.
+    /// The revision to read at, or 0 for the current revision.
     pub revision: Revision,
     pub sort_order: SortOrder,
     pub sort_target: SortTarget,
@@ -28,7 +28,7 @@ pub struct Range {
     pub max_create_revision: Revision,
 }
 
-/// The direction of sorting.
+/// The sort direction of a range read's results. With `None`, they are sorted in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum SortOrder {
@@ -82,14 +82,15 @@ impl SortTarget {
 pub struct RangeView {
     pub(super) versions: Versions,
     pub(crate) request: Range,
-    /// The revision of the whole keyspace.
+    /// The keyspace's revision when this view was taken, even if `request` reads an older revision.
     pub(crate) revision: Revision,
 }
 
-/// The result of a range read.
+/// The keys that a v3 range read found, after its filters and limit were applied.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RangeResult {
-    /// The versions, with their values even if only keys were requested.
+    /// The matching key-value pairs. They include the values even if the request asked only for
+    /// keys.
     pub kvs: Vec<Arc<KeyValue>>,
     /// Whether more keys matched than the limit allowed.
     pub more: bool,

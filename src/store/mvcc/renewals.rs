@@ -1,4 +1,5 @@
-//! Lease renewals: several leases in one log entry (from cluster version 4), or the lease of a given key.
+//! Renews v3 leases, either as a batch in one log entry (from cluster version 4 on), or through a
+//! key that is attached to the lease.
 
 use bytes::Bytes;
 

@@ -150,7 +150,7 @@ impl State {
     }
 }
 
-/// A revision that is being written.
+/// A writer that applies key changes to the v3 state, and collects them into one new revision.
 pub(super) struct Writer<'a> {
     state: &'a mut State,
     changes: Vec<Arc<KeyValue>>,
@@ -226,7 +226,7 @@ impl Writer<'_> {
         self.insert(version)
     }
 
-    /// Deletes a key that exists.
+    /// Deletes a key by adding a tombstone version. The key must exist.
     pub(super) fn delete(&mut self, key: Bytes) {
         self.insert(KeyValue {
             key,

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use super::{Error, KeyRange, Op, Put, Txn};
 
-/// Maximum number of comparisons and operations across all nesting levels, since finding duplicates takes quadratic time.
-/// [`total_ops_max`] raises it if the limit per branch allows more.
+/// The maximum number of comparisons and operations in a transaction, across all nesting levels.
+/// The limit is needed because finding duplicate keys takes quadratic time.
+///
+/// [`total_ops_max`] uses three times the limit per branch instead, if that is higher.
 const TOTAL_OPS_MAX: usize = 4096;
 
 /// The number of operations and comparisons that a transaction may still contain, across all nesting levels.
@@ -15,7 +17,7 @@ struct Budget {
     compared_ranges: usize,
 }
 
-/// The keys that a branch may put, and the ranges that it may delete.
+/// The keys that a transaction branch may put, and the ranges that it may delete.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -89,10 +91,13 @@ fn check_txn(txn: &Txn, ops_max: usize, budget: &mut Budget) -> Result<(), Error
     txn.ops().try_for_each(|op| check(op, left, budget))
 }
 
-/// Collects the writes of a transaction branch. Fails if the branch could put a key twice, or both put and delete it.
+/// Collects the writes of a transaction branch. Fails if the branch could put a key twice, or both
+/// put and delete it.
 ///
-/// As in etcd, the check ignores deletions of open-ended ranges, which clients rely on. It also ignores a conflict between a
-/// put in one nested transaction and a deletion in a later one.
+/// As in etcd, two conflicts are allowed:
+///
+/// - A put that overlaps the deletion of an open-ended range. Clients rely on this.
+/// - A put in one nested transaction, and a deletion in a later nested transaction.
 fn writes_of(branch: &[Op]) -> Result<Writes<'_>, Error> {
     let mut writes = Writes::default();
     for op in branch {

@@ -14,10 +14,12 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The fixed cost of searching a block, counted towards [`SCAN_CHANGES`] in addition to the changes found.
+/// The fixed cost of searching one block of the history, expressed as a number of changes. It
+/// counts towards the limit [`SCAN_CHANGES`], as do the changes found.
 const SEARCH_CHANGES: usize = 20;
 
-/// The parameters of a watch.
+/// The parameters with which a client creates a v3 watch, corresponding to etcd's
+/// `WatchCreateRequest`.
 #[derive(Clone, Debug, Default)]
 pub struct WatchSpec {
     /// The requested watch id, or 0 to assign the next free id.
@@ -51,7 +53,7 @@ pub struct WatchEvent {
     pub previous: Option<Arc<KeyValue>>,
 }
 
-/// The next response of a stream.
+/// A message that a watch stream has ready for its client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
     /// Ordered events for one watch, and the revision that the watch has reached. A revision is never split across notices.
@@ -72,7 +74,8 @@ pub struct WatchStream {
     next_id: WatchId,
     /// The revision of the pending progress request. Later events are held back until the progress notification is sent.
     progress: Option<Revision>,
-    /// The number of watches at the end of `behind` that have reached the revision in `progress`.
+    /// The number of watches that have reached the revision in `progress`, and are paused until the
+    /// notification is sent. They are the last entries of `behind`.
     waiting: usize,
 }
 
@@ -110,11 +113,12 @@ impl WatchStream {
         }
     }
 
-    /// Creates a watch, and returns its id. `latest` is the member's current keyspace, here and in the other methods.
+    /// Creates a watch, and returns its id. `latest` is the member's current keyspace.
     ///
     /// # Errors
     ///
-    /// See [`WatchError`]. A start before the last compaction is not an error: the watch ends with [`Notice::Compacted`].
+    /// See [`WatchError`]. A start revision older than the last compaction is not an error: the
+    /// watch is created, and then ends with [`Notice::Compacted`].
     pub fn create(
         &mut self,
         latest: &Keyspace,
@@ -154,8 +158,9 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Move the pending progress request to the current revision. If told an older revision, the client could
-            // resume the new watch from before its start.
+            // Raise the pending progress request to the current revision. Clients resume their
+            // watches from the reported revision, so an older revision could make the new watch
+            // replay events from before its start.
             self.request_progress(latest);
         }
         Ok(id)
@@ -181,7 +186,6 @@ impl WatchStream {
         self.waiting = 0;
     }
 
-    /// Returns the watches and their ranges.
     pub(crate) fn ranges(&self) -> impl Iterator<Item = (WatchId, &KeyRange)> {
         (self.watches.iter()).map(|(id, watch)| (*id, &watch.spec.range))
     }
@@ -250,7 +254,9 @@ impl WatchStream {
         (!events.is_empty()).then_some(Notice::Events(id, events, next - 1))
     }
 
-    /// Returns the watches that asked for periodic progress, have reached `synced`, and had no event since the last call.
+    /// Returns the watches that are due a periodic progress notification. Such a watch has
+    /// requested notifications, has caught up with `synced`, and has had no event since the last
+    /// call.
     pub(crate) fn idle_watches(&mut self, synced: &Keyspace) -> Vec<WatchId> {
         let idle = self.watches.iter_mut().filter_map(|(id, watch)| {
             let is_idle = !std::mem::take(&mut watch.had_events) && watch.cursor.is_none();
@@ -305,7 +311,8 @@ impl Watch {
     }
 
     fn add_event(&self, keyspace: &Keyspace, kv: &Arc<KeyValue>, step: &mut Step) {
-        // Omit a previous version from before the compaction, so that the result does not depend on when memory is freed.
+        // Omit the previous version if it has been compacted, even if it is still in memory. The
+        // event must not depend on how soon compacted versions are freed.
         let has_previous = self.spec.prev_kv && kv.version != 1 && kv.mod_revision > self.compacted;
         let previous = has_previous.then(|| keyspace.versions.get_at(&kv.key, kv.mod_revision - 1));
         let previous = previous.flatten().cloned();
@@ -379,7 +386,8 @@ pub(super) mod tests {
         format!("/k/{number:05}").into()
     }
 
-    /// Adds a revision that puts these keys, or deletes those that have `true`.
+    /// Commits `changes` as one revision. Each change is a key's number, and `true` to delete the
+    /// key or `false` to put it.
     pub(in super::super) fn commit(
         keyspace: &mut Keyspace,
         changes: impl IntoIterator<Item = (usize, bool)>,
@@ -408,7 +416,8 @@ pub(super) mod tests {
         }
     }
 
-    /// Returns the changes that a watch gets from `next` up to `last`, and the number that it examines.
+    /// Returns the changes that `watch` receives from revision `next` to `last`, and the number of
+    /// changes scanned to find them.
     fn catch_up(
         watch: &Watch,
         keyspace: &Keyspace,

@@ -11,22 +11,23 @@ use bytes::Bytes;
 use super::{KeyRange, Keyspace, Revision};
 use crate::store::Store;
 
-/// The grace period after a compaction during which watch streams can still read the freed changes.
+/// The time for which watch streams can still read the changes that a compaction has removed.
 const RETAINED_FOR: Duration = Duration::from_secs(5);
 
 /// The time that a client may leave a response unread before its stream counts as stalled. Compacted changes are not
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The budget of key-in-range tests for matching a batch of changes, per watch and per change. Once
-/// the budget is spent, the remaining changes are sorted and binary-searched instead.
+/// The limit on testing changed keys against watched ranges one by one. A batch may use this many
+/// tests for each watch, plus this many for each change. Beyond that, the remaining changes are
+/// sorted and binary-searched instead.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
 pub type WatchId = i64;
 
-/// The watches of all streams of a member, by range. It holds no events: a watch is only marked with the first revision
-/// that it has not seen, and reads the changes itself.
+/// An index of a member's v3 watches by key range. It queues no events. Instead, it marks each
+/// affected watch with its first unseen revision, and the watch reads the changes itself.
 #[derive(Default)]
 pub struct WatchIndex(Mutex<Index>);
 
@@ -43,9 +44,11 @@ pub(super) struct Index {
     watches: usize,
     /// The last seen hash of the access rules. All streams are woken when it changes.
     rules: u64,
-    /// The time of the last tick.
+    /// The time passed to the last call of `tick`. It is used to detect stalled streams and to
+    /// expire `retained`.
     now: Duration,
-    /// The keyspace before each recent compaction, and the time at which it was retained.
+    /// Snapshots of the keyspace from before recent compactions, each with the time at which it was
+    /// taken. They let lagging watches read changes that have just been compacted.
     retained: Vec<(Arc<Keyspace>, Duration)>,
 }
 
@@ -55,18 +58,20 @@ pub(super) type StreamId = u64;
 #[derive(Default)]
 struct Group {
     watches: BTreeSet<(StreamId, WatchId)>,
-    /// The index's revision when these watches were last marked, which prevents marking them twice in one batch.
+    /// The keyspace's revision when these watches were last flagged as having unseen changes. It
+    /// prevents flagging them twice for one batch of changes.
     marked_up_to: Revision,
 }
 
-/// The per-stream state of the index: the watches with unseen changes, and the waker of the stream's task.
+/// The state of one watch stream: its watches that have unseen changes, and the waker of its task.
 #[derive(Default)]
 struct Marks {
     first_unseen: BTreeMap<WatchId, Revision>,
     waker: Option<Waker>,
     /// The time at which the stream last picked up work, or `None` while it waits for a change.
     busy_since: Option<Duration>,
-    /// The pre-compaction keyspaces that this stream may still read.
+    /// Copies of the keyspace from before a compaction, from which this stream may still read
+    /// compacted changes.
     retained: Vec<Weak<Keyspace>>,
 }
 
@@ -79,7 +84,8 @@ impl Marks {
 }
 
 impl WatchIndex {
-    /// Marks the watches that new changes affect, and wakes their streams. Wakes all streams if the access rules changed.
+    /// Flags the watches that have new changes to read, and wakes their streams. Wakes all streams
+    /// if the access rules changed.
     pub(crate) fn advance(&self, store: &Store) {
         let mut index = self.lock_at(store.keyspace());
         if std::mem::replace(&mut index.rules, store.access_hash()) != store.access_hash() {
@@ -87,9 +93,11 @@ impl WatchIndex {
         }
     }
 
-    /// Keeps a snapshot of `latest` before its compacted changes are freed, for the streams that are not stalled.
+    /// Keeps a snapshot of `latest`, so that watch streams can still read the compacted changes
+    /// that are about to be freed. Stalled streams do not get the snapshot.
     ///
-    /// A member that catches up applies changes and their compaction at once, so its streams would otherwise miss them.
+    /// A member that is catching up can apply changes and compact them in one batch. Without the
+    /// snapshot, its streams would miss those changes.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
         if latest.is_swept_to(latest.compacted) {
             return;
@@ -114,22 +122,25 @@ impl WatchIndex {
         index.retained.push((keyspace, index.now));
     }
 
-    /// Advances the clock, and returns the expired keyspace snapshots for the caller to drop, since that can be slow.
+    /// Advances the clock, and removes the expired pre-compaction copies of the keyspace. Returns
+    /// the copies for the caller to drop, because dropping them can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // Expire by the previous tick's time, so that a pause of the process does not use up the grace period.
+        // Compare with the previous tick's time instead of `now`, so that a pause of the process
+        // does not expire snapshots before the watches can read them.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
     }
 
-    /// Returns the number of streams, and of their watches.
+    /// Returns the number of streams and the total number of watches.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let index = self.lock();
         (index.streams.len(), index.watches)
     }
 
-    /// Locks the index, and marks the watches that new changes affect. `keyspace` must be the member's latest.
+    /// Locks the watch index, and flags the watches whose keys have changed since the index was
+    /// last updated. `keyspace` must be this member's current keyspace.
     pub(super) fn lock_at(&self, keyspace: &Keyspace) -> MutexGuard<'_, Index> {
         let mut index = self.lock();
         let first = std::mem::replace(&mut index.revision, keyspace.revision) + 1;
@@ -145,7 +156,8 @@ impl WatchIndex {
 }
 
 impl Index {
-    /// Marks the watches affected by changes at revision `first` or later. Returns the number of ranges tested.
+    /// Wakes the watches affected by changes at revision `first` or later, and records the first
+    /// unseen revision of each. Returns the number of key ranges tested.
     fn mark_from(&mut self, first: Revision, keyspace: &Keyspace) -> usize {
         let mut mark = |group: &mut Group, revision| {
             if std::mem::replace(&mut group.marked_up_to, keyspace.revision) == keyspace.revision {
@@ -160,7 +172,8 @@ impl Index {
         };
 
         if first < keyspace.swept {
-            // Mark every watch. Installing a snapshot has skipped some changes, so it is unknown which watches they affect.
+            // Treat every watch as affected. Installing a snapshot has skipped some changes, so it
+            // is unknown which keys they touched.
             let groups = self.by_prefix.values_mut().flat_map(BTreeMap::values_mut);
             groups.for_each(|group| mark(group, first));
             return 0;
@@ -185,8 +198,10 @@ impl Index {
             }
         }
 
-        // If overlapping ranges used up the budget, sort the remaining changes and search them once per range.
-        // This may mark a watch before its first event, which is harmless because the watch filters changes itself.
+        // If overlapping ranges made the loop above reach its limit of tests, sort the remaining
+        // changes and binary-search them once per range. A watch may then be told to read from a
+        // revision before its first event. That is harmless, because the watch filters the changes
+        // itself.
         let mut rest: Vec<_> = changes.collect();
         if let Some(revision) = rest.first().map(|change| change.mod_revision) {
             rest.sort_by(|left, right| left.key.cmp(&right.key));
@@ -211,8 +226,9 @@ impl Index {
         self.streams.remove(&stream);
     }
 
-    /// Takes a stream's marks: the first unseen revision of each watch that has new changes. Registers `waker` to be
-    /// woken when a watch of the stream is next marked.
+    /// Returns the watches of `stream` that have new changes, each with its first unread revision,
+    /// and clears that list. Registers `waker` to be woken when one of the stream's watches has
+    /// another change.
     pub(super) fn take(
         &mut self,
         stream: StreamId,

@@ -11,7 +11,8 @@ use crate::cluster::MemberId;
 pub enum Alarm {
     /// The member's store has reached the quota.
     Quota = 1,
-    /// The member's disk is full.
+    /// The member has run out of disk space, which can happen even while its store is below the
+    /// quota.
     DiskFull = 2,
     /// The member's store differs from that of other members.
     Corrupt = 3,
@@ -52,20 +53,19 @@ impl Alarm {
 /// A command that raises or ends one alarm of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlarmChange {
-    /// The member that the alarm concerns.
+    /// The member that has the problem, such as a corrupt store.
     pub member: MemberId,
-    /// The alarm to raise or end.
+    /// The kind of alarm: an exceeded quota, a full disk or a corrupt store.
     pub alarm: Alarm,
     /// Whether the alarm is raised (true) or ended (false).
     pub is_active: bool,
 }
 
-/// The active alarms.
+/// The active alarms, each with the member that it concerns.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Alarms(BTreeSet<(MemberId, Alarm)>);
 
 impl Alarms {
-    /// Raises or ends an alarm.
     pub(crate) fn set(&mut self, change: AlarmChange) {
         let entry = (change.member, change.alarm);
         if change.is_active {

@@ -5,8 +5,9 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// Maximum number of ranges of applied sequence numbers per member. Beyond it, the two oldest ranges are merged, so a very
-/// late command from the gap between them is dropped.
+/// The maximum number of ranges of applied sequence numbers per member. Beyond it, the two oldest
+/// ranges are merged. A very late command from the gap between them then counts as a duplicate, and
+/// is dropped.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
 /// Maximum number of members whose applied commands are tracked, including removed members. Beyond it, the member with the
@@ -36,7 +37,7 @@ impl Applied {
         new
     }
 
-    /// Returns whether a command counts as applied.
+    /// Returns whether the command `id` must be skipped, normally because it was already applied.
     pub(crate) fn contains(&self, id: CommandId) -> bool {
         let runs = self.members.get(&id.member);
         let run = runs.and_then(|runs| runs.get_prev(&id.sequence));

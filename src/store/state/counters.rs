@@ -21,7 +21,6 @@ pub(crate) enum Counter {
     ExpireCount,
 }
 
-/// The number of `Counter` variants.
 pub(crate) const COUNTERS: usize = Counter::ExpireCount as usize + 1;
 
 /// The operation counters of a store. The write counters are the same on every member, and are saved in snapshots. The read
@@ -47,7 +46,8 @@ pub struct Counts {
     pub gets_fail: u64,
     /// Unconditional writes that succeeded.
     pub sets_success: u64,
-    /// Unconditional writes that failed, and creations below a file, as in etcd 0.4.
+    /// Unconditional writes that failed. As in etcd 0.4, an attempt to create a key below a file
+    /// also counts here.
     pub sets_fail: u64,
     /// Unconditional deletions that succeeded. A recursive deletion counts once.
     pub delete_success: u64,
@@ -69,19 +69,17 @@ pub struct Counts {
     pub compare_and_delete_success: u64,
     /// Failed deletions with `prevValue` or `prevIndex`, except for attempts to delete a directory.
     pub compare_and_delete_fail: u64,
-    /// Keys and directories that expired.
+    /// Keys and directories whose TTL ran out. A directory counts once, regardless of its contents.
     pub expire_count: u64,
 }
 
 impl Counters {
-    /// Increments a counter of writes.
     pub(crate) fn count(&mut self, counter: Counter) {
         if let Some(count) = Arc::make_mut(&mut self.writes).get_mut(counter as usize) {
             *count += 1;
         }
     }
 
-    /// Increments the counter `success` or `fail`, depending on `result`.
     pub(crate) fn count_result<T, E>(
         &mut self,
         result: &Result<T, E>,
@@ -102,7 +100,8 @@ impl Counters {
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Makes these counters share the read counts of `other`.
+    /// Shares the read counters of `other`, so that read statistics continue when a snapshot
+    /// replaces the store.
     pub(crate) fn share_reads(&mut self, other: &Self) {
         self.reads = Arc::clone(&other.reads);
     }

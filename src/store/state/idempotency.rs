@@ -60,7 +60,8 @@ struct Responses {
 }
 
 impl IdempotencyCache {
-    /// Converts a cache of cluster version 1 to version 2.
+    /// Converts the cache from cluster version 1 to version 2, which remembers idempotency keys
+    /// even after their responses are evicted.
     pub(crate) fn with_receipts(&self) -> Self {
         let mut cache = Self {
             receipts: Some(Receipts::default()),
@@ -80,7 +81,8 @@ impl IdempotencyCache {
             .map(Arc::as_ref)
     }
 
-    /// Caches a request that was just applied, and adds its receipt. Its idempotency key must not be in the cache yet.
+    /// Caches the response to a request that was just applied, and records its idempotency key as
+    /// used. The key must not be in the cache yet.
     pub(crate) fn record(&mut self, request: AnsweredRequest, hash: u64) {
         if let Some(receipts) = &mut self.receipts {
             receipts.push(Receipt {
@@ -93,15 +95,15 @@ impl IdempotencyCache {
         self.cache(request, hash);
     }
 
-    /// Returns whether `request` may be appended to the cache. Its key must be new, and its queue must have no later
-    /// request.
+    /// Returns whether `request` may be appended to the cache. Its idempotency key must be new, and
+    /// it must not be older than the last request in its queue.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
     }
 
-    /// Caches a response, and evicts the oldest responses while its queue is over the limit. The new response is always
-    /// kept.
+    /// Caches a response, and evicts the oldest responses of the same size class until that class
+    /// is within its limit. The new response is never evicted here.
     pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
         let number = self.queue_of(&request);
         let (count_max, bytes_max) = match self.receipts {
@@ -129,7 +131,8 @@ impl IdempotencyCache {
         }
     }
 
-    /// Returns the cached requests, queue by queue, oldest first.
+    /// Returns the cached requests: first those with ordinary responses, then those with large
+    /// responses. Each group is ordered oldest first.
     pub(crate) fn requests(&self) -> impl Iterator<Item = &AnsweredRequest> + Send {
         self.queues
             .iter()
@@ -137,7 +140,8 @@ impl IdempotencyCache {
             .map(|(request, _)| &**request)
     }
 
-    /// Returns a hash of all responses and receipts.
+    /// Returns a hash of all cached responses, and of the records of which idempotency keys were
+    /// used.
     pub(crate) fn hash(&self) -> u64 {
         let receipts = self.receipts.as_ref().map_or(0, Receipts::hash);
         self.queues

@@ -4,16 +4,15 @@ use imbl::OrdMap;
 
 use crate::cluster::{Member, MemberId};
 
-/// The table of the cluster's members, indexed by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
     by_id: OrdMap<MemberId, Entry>,
-    /// The client URLs of the members that advertise several, from cluster version 4.
+    /// The client URLs of each member that advertises more than one. Empty below cluster version 4.
     client_urls: OrdMap<MemberId, Vec<String>>,
 }
 
-/// A member, and the store index at which its key below `/_etcd/machines` was written. If the key has a different index,
-/// another member with the same name has taken it over.
+/// A member, and the store index at which its key below `/_etcd/machines` was written. If the key
+/// now has a different index, another member with the same name has overwritten the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) member: Member,
@@ -41,7 +40,6 @@ impl Members {
         self.by_id.remove(&id)
     }
 
-    /// Returns the lists of client URLs, by member.
     pub(crate) fn client_urls(&self) -> &OrdMap<MemberId, Vec<String>> {
         &self.client_urls
     }

@@ -1,4 +1,5 @@
-//! The membership state of cluster version 4: the cluster's origin, join permits, and learners that await promotion.
+//! The membership state that was added in cluster version 4: how the cluster was formed, which
+//! hosts are permitted to join, and which learners await promotion.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -8,15 +9,15 @@ use crate::cluster::{MemberId, Permit};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Origin {
-    /// Formed from oxetcd's own options.
+    /// The cluster was formed with oxetcd's own options, not those of etcd 3.
     #[default]
     Native,
     /// Forming from etcd 3's options or data: a majority of the initial voters has yet to join.
     Etcd3Forming,
     /// Formed from etcd 3's options or data.
     Etcd3,
-    /// Formed from etcd 3's options or data by a majority of the initial voters, while the rest had yet to join. In this
-    /// state, every join permit for a voter belongs to one of those missing voters.
+    /// Formed from etcd 3's options or data, by only a majority of the initial voters. In this
+    /// state, every permit to join as a voter belongs to an initial voter that was missing.
     Etcd3Incomplete,
 }
 
@@ -30,11 +31,12 @@ impl Origin {
     ];
 }
 
-/// The state that `member add` and `member promote` change.
+/// The pending joins and promotions, which `etcdctl member add` and `member promote` manage.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Permits {
     pub(crate) origin: Origin,
-    /// The permits of hosts that have not joined, or have not caught up.
+    /// The join permits of hosts that have yet to join the cluster or to catch up with its log, by
+    /// member id.
     pub(crate) by_id: OrdMap<MemberId, Permit>,
     /// The learners that have caught up and are waiting for an operator to promote them.
     pub(crate) held: OrdSet<MemberId>,
@@ -46,7 +48,8 @@ impl Permits {
         self.by_id.remove(&id).is_some() | self.held.remove(&id).is_some()
     }
 
-    /// Moves the join permit and the learner status of `old` to its replacement `id`.
+    /// Moves the join permit of the member `old` to its replacement `id`. If `old` was a learner
+    /// that awaited promotion by an operator, `id` takes over that status too.
     pub(crate) fn transfer(&mut self, old: MemberId, id: MemberId) {
         if let Some(permit) = self.by_id.remove(&old) {
             self.by_id.insert(id, Permit { id, ..permit });

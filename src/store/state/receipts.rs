@@ -1,5 +1,5 @@
-//! Receipts: fixed-size records of the idempotency keys that were used. They expire with age, and are never evicted for
-//! space.
+//! Stores *receipts*: fixed-size records of the idempotency keys that have been used. A receipt
+//! expires with age, and is never evicted to save space.
 
 use std::time::Duration;
 
@@ -11,13 +11,16 @@ use crate::store::encoding::hash;
 /// Lifetime of an idempotency key, on the cluster's clock.
 pub(super) const AGE_MAX: Duration = Duration::from_secs(600);
 
-/// Maximum number of receipts. Beyond it, requests with a new key are refused.
+/// Maximum number of remembered idempotency keys. At this limit, requests with a new key are
+/// refused.
 const RECEIPTS_MAX: usize = 2_000_000;
 
-/// Maximum number of expired receipts that one log entry frees, so that applying never stalls.
+/// Maximum number of expired idempotency keys that are freed per log entry, so that applying an
+/// entry stays fast.
 const FREED_MAX: usize = 1024;
 
-/// The record of one applied request.
+/// A fixed-size record that a request with an idempotency key was applied, used to recognize
+/// retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
     /// The [`hash::wide`] of the request's idempotency key.
@@ -47,7 +50,7 @@ impl Receipt {
     }
 }
 
-/// The receipts, oldest first. A clone is cheap.
+/// The records of the idempotency keys that were used, oldest first. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts {
     by_age: Vector<Receipt>,
@@ -65,7 +68,7 @@ impl Receipts {
         receipt.filter(|receipt| !receipt.is_expired(now))
     }
 
-    /// Appends the newest receipt.
+    /// Records that an idempotency key was used. Receipts must be pushed in chronological order.
     pub(crate) fn push(&mut self, receipt: Receipt) {
         self.hash = self.hash.wrapping_add(receipt.hash());
         self.positions
@@ -73,7 +76,7 @@ impl Receipts {
         self.by_age.push_back(receipt);
     }
 
-    /// Frees up to [`FREED_MAX`] expired receipts.
+    /// Forgets up to [`FREED_MAX`] idempotency keys that have expired.
     pub(super) fn expire(&mut self, now: ClusterTime) {
         for _ in 0..FREED_MAX {
             let Some(oldest) = self.by_age.front().filter(|oldest| oldest.is_expired(now)) else {

@@ -1,17 +1,18 @@
-//! Defines what a v2 node can be written as: a file with a value, or a directory.
+//! Defines the content of a v2 node: a file with a value, or a directory.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// A value in the tree or in an event. The handle is half the size of [`Bytes`]. It also has its own allocation, so it
-/// cannot keep a larger buffer in memory.
+/// A key's value in the tree or in an event. [`Bytes`] is not used, because its handle is twice as
+/// large, and it could keep a larger shared buffer in memory.
 pub type Value = Arc<[u8]>;
 
 /// The kind of node that a write creates: a file with a value, or a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// A file with this value: any bytes. JSON shows invalid UTF-8 with replacement characters.
+    /// A file, whose value may be any bytes. JSON responses show invalid UTF-8 as replacement
+    /// characters.
     Value(Bytes),
     /// A directory, which has no value and starts out empty.
     Directory,

@@ -15,22 +15,24 @@ pub struct FoundNode {
     node: Node,
     /// A snapshot of the tree at the time of the read, if the node is a directory.
     tree: Option<OrdMap<Path, Node>>,
-    /// The filter that selects which keys the listing includes.
+    /// The filter that can exclude hidden keys, and keys that the caller may not read.
     shown: Shown,
 }
 
 /// A fully collected listing: a node and the nodes below it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// The node at the top of this listing.
+    /// The file or directory that was listed, without its children.
     pub node: NodeView,
-    /// The children, sorted by name; hidden ones only if requested. Empty for a file, and for subdirectories unless the
-    /// listing is recursive.
+    /// The node's children, sorted by name. Hidden children, whose names start with `_`, are
+    /// included only on request.
+    ///
+    /// The list is empty for a file. In a non-recursive listing, it is also empty for each
+    /// subdirectory.
     pub nodes: Vec<Listing>,
 }
 
 impl FoundNode {
-    /// Creates a handle for the `node` at `path` in `tree`.
     pub(crate) fn new(path: &Path, node: &Node, tree: &OrdMap<Path, Node>) -> Self {
         Self {
             path: path.clone(),
@@ -60,7 +62,7 @@ impl FoundNode {
         self
     }
 
-    /// Returns whether the node is a directory.
+    /// Returns true for a directory, and false for a key that holds a value.
     pub fn is_directory(&self) -> bool {
         self.node.is_directory()
     }

@@ -75,7 +75,6 @@ impl Tree {
         self.totals.hash
     }
 
-    /// Returns the node at `path`, if there is one.
     pub(super) fn get(&self, path: &Path) -> Option<&Node> {
         self.nodes.get(path)
     }
@@ -150,11 +149,13 @@ impl Tree {
         }
     }
 
-    /// Creates the missing directories above `path`, at index `index` + 1.
+    /// Creates the missing directories above `path`. `index` is the store index before the write,
+    /// so the new directories get `index + 1`.
     ///
     /// # Errors
     ///
-    /// [`Code::NotDirectory`]: an ancestor of `path` is a file. The error reports that file and `index`. Nothing is created.
+    /// [`Code::NotDirectory`]: an ancestor of `path` is a file. The error reports that file and
+    /// `index`. Nothing is created.
     pub(super) fn create_parents(&mut self, path: &Path, index: u64) -> Result<(), Error> {
         let Some(parent) = path.parent() else {
             return Ok(());

@@ -40,7 +40,8 @@ impl Node {
         self.value.is_none()
     }
 
-    /// Returns the hash of the node at `path`. The formula is a part of the peer protocol.
+    /// Returns the hash of the node at `path`. Members compare store hashes, so changing the
+    /// formula breaks the peer protocol.
     pub(crate) fn hash(&self, path: &Path) -> u64 {
         hash::numbers([
             hash::bytes(path.text().as_bytes()),

@@ -23,22 +23,24 @@ pub struct Path {
 /// The reason why a string is not a valid key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
-    /// Longer than [`PATH_BYTES_MAX`].
+    /// The key exceeds [`PATH_BYTES_MAX`] even after normalization, which removes redundant
+    /// slashes.
     #[error("the key is longer than {PATH_BYTES_MAX} bytes")]
     TooLong,
-    /// Deeper than [`PATH_LEVELS_MAX`].
+    /// The key has more than [`PATH_LEVELS_MAX`] slash-separated components. For example, `/a/b`
+    /// has two.
     #[error("the key has more than {PATH_LEVELS_MAX} levels")]
     TooDeep,
     /// The key contains a NUL, which no tool can show or type.
     #[error("the key contains a NUL")]
     Nul,
-    /// The text is not a single name: it is empty, `.` or `..`, or contains a slash.
+    /// The argument of `Path::child` is not exactly one path component.
     #[error("the name is empty, \".\" or \"..\", or contains a slash")]
     NotAName,
 }
 
 impl Path {
-    /// Returns the root of the tree.
+    /// Returns the path `/`, which has depth 0.
     pub fn root() -> Self {
         Self {
             depth: 0,
@@ -91,7 +93,8 @@ impl Path {
     ///
     /// # Errors
     ///
-    /// As [`Path::parse`], and [`PathError::NotAName`]: the name is empty, `.` or `..`, or contains a slash.
+    /// [`PathError::NotAName`] if `name` is empty, `.` or `..`, or contains a slash. The errors of
+    /// [`Path::parse`] apply too.
     pub fn child(&self, name: &str) -> Result<Self, PathError> {
         if matches!(name, "" | "." | "..") || name.contains('/') {
             return Err(PathError::NotAName);
@@ -136,7 +139,7 @@ impl Path {
         usize::from(self.depth)
     }
 
-    /// Returns whether this is the root.
+    /// Returns whether this path is `/`.
     pub fn is_root(&self) -> bool {
         self.depth == 0
     }
@@ -156,7 +159,8 @@ impl Path {
         self.depth > directory.depth && self.below(directory).is_some()
     }
 
-    /// Returns whether this key is below `directory` and any of its components after `directory` is hidden.
+    /// Returns whether this key is below `directory`, and one of its components after `directory`
+    /// starts with `_`, which hides it.
     pub fn is_hidden_from(&self, directory: &Self) -> bool {
         self.below(directory)
             .is_some_and(|rest| rest.contains("/_"))
@@ -177,7 +181,8 @@ impl Path {
         Arc::clone(&self.text)
     }
 
-    /// Returns the common prefix of all keys below this one, without the slash at its end.
+    /// Returns the path as a prefix to which `/name` can be appended. For the root, this is the
+    /// empty string.
     pub(crate) fn prefix(&self) -> &str {
         if self.is_root() { "" } else { &self.text }
     }

@@ -16,8 +16,9 @@ pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 /// The parent directory of all reserved keys.
 pub(crate) const ETCD: &str = "/_etcd";
 
-/// Returns the reserved key that a client's command would change, if any: a key at or below [`MACHINES`] or [`CONFIG`], or
-/// their parent. Only membership commands may write those.
+/// Returns the reserved key that a client's command would change, if any. The reserved keys are
+/// `/_etcd` and everything at or below [`MACHINES`] or [`CONFIG`]. Only membership commands may
+/// write them.
 pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }

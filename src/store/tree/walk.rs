@@ -16,7 +16,7 @@ const BATCH: usize = 256;
 /// The filter of a listing. An excluded directory also hides everything below it.
 #[derive(Default)]
 pub(crate) struct Shown {
-    /// Whether hidden keys are included.
+    /// Whether to include hidden keys, whose names begin with `_`.
     pub(crate) hidden: bool,
     /// The access rules and the caller, if only keys that the caller may read are included.
     pub(crate) caller: Option<(Arc<Rules>, Principal)>,
@@ -43,7 +43,8 @@ pub enum Step {
         /// The store index at which the node was created.
         created: u64,
     },
-    /// A whole batch of nodes was filtered out. This step bounds the work of one call to `next`.
+    /// No output, because a whole batch of nodes was filtered out. Returning this step keeps one
+    /// call to `next` from scanning an unbounded number of nodes.
     Skipped,
 }
 
@@ -58,8 +59,8 @@ pub enum Place {
     Later,
 }
 
-/// An iterator over a listing, as of the time of the read. It holds a copy-on-write clone of the tree, and buffers only one
-/// batch of nodes per level.
+/// An iterator over the nodes of a directory listing. It holds a copy-on-write clone of the tree,
+/// so later writes do not affect it. It buffers only one batch of nodes per directory level.
 pub struct Walk {
     tree: OrdMap<Path, Node>,
     recursive: bool,
@@ -105,7 +106,7 @@ impl Walk {
         }
     }
 
-    /// Returns whether the walk has emitted all its steps.
+    /// Returns whether the walk is finished, so that `next` would return `None`.
     pub fn has_ended(&self) -> bool {
         self.first.is_none() && self.open.is_empty()
     }
@@ -176,7 +177,8 @@ impl OpenNode {
 }
 
 impl Shown {
-    /// Returns whether a listing shows the node at `path`, and what is below it.
+    /// Returns whether a listing includes the node at `path`. If not, the node's descendants are
+    /// omitted too.
     fn includes(&self, path: &Path) -> bool {
         let may_read = |(rules, caller): &(Arc<Rules>, Principal)| {
             let host = self.host.as_deref();

@@ -44,7 +44,7 @@ impl Default for HistoryLimits {
 pub struct PastEvents {
     /// The matching events, oldest first.
     pub events: Vec<Arc<Event>>,
-    /// The index to continue from, if there may be more.
+    /// The index at which to continue the search, if it stopped early and more events may match.
     pub resume_at: Option<u64>,
 }
 

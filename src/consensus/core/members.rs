@@ -275,7 +275,10 @@ impl Core {
     /// Proposes the next change of the membership, unless one is in progress.
     pub(super) fn propose_change(&mut self, now: Duration) {
         // Also wait during a leadership transfer, because the raft crate would drop the proposal.
-        if !self.leads() || self.changes.are_idle() || self.raft.raft.lead_transferee.is_some() {
+        if !self.leads()
+            || self.changes.has_nothing_to_propose()
+            || self.raft.raft.lead_transferee.is_some()
+        {
             return;
         }
 

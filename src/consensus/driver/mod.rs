@@ -79,7 +79,7 @@ pub type SaveSnapshot = std::sync::Arc<
         + Sync,
 >;
 
-/// Reads the wall clock of this host.
+/// Returns the system time, or the Unix epoch if the clock is set before 1970.
 pub fn wall_clock() -> WallTime {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let nanos = since_epoch.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX));

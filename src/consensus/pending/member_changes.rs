@@ -216,7 +216,7 @@ impl Changes {
 
     /// Returns whether there is nothing to propose now: the queue is empty, or an earlier change is
     /// still in progress.
-    pub(crate) fn are_idle(&self) -> bool {
+    pub(crate) fn has_nothing_to_propose(&self) -> bool {
         self.proposed.is_some() || self.waiting.is_empty()
     }
 

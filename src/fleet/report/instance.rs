@@ -15,8 +15,8 @@ use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 /// requests that concern their own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 
-/// The longest expected delay between a daemon's restart and the arrival of the old process's last
-/// request.
+/// The time allowed for a daemon's in-flight requests to arrive after a new process has replaced
+/// it.
 const LATENCY: Duration = Duration::from_secs(1);
 
 /// The maximum number of daemon runs that are remembered per host. At the limit, the least recently

@@ -395,7 +395,8 @@ impl Keyspace {
         (*revision > self.compacted).then_some(*revision)
     }
 
-    /// Frees the next batch of compacted versions. The resulting state depends only on the revision reached, not on batch sizes.
+    /// Frees the next batch of compacted versions, and advances `self.swept`. Sweeping up to a
+    /// given revision leaves the same state, however the work is split into batches.
     pub(super) fn sweep(&mut self) {
         if self.swept >= self.compacted {
             return;

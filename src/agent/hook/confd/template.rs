@@ -376,9 +376,9 @@ impl Translation {
         }
     }
 
-    /// Forbids further use of the variable that holds `list`. confd reorders the list in place and
-    /// the translated template does not, so later reads would differ. Returns false if later reads
-    /// cannot be ruled out.
+    /// Marks the variable that holds `list` as unusable after a sort or `reverse`. confd changes
+    /// the list in place and the translated template does not, so a later read would differ.
+    /// Returns false if the list may still be read, for example in the next loop iteration.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

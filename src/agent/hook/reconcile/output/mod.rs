@@ -346,7 +346,7 @@ impl NewFile {
         to_temporary(&self.old, UNDO)
     }
 
-    /// Renames the new file into place and syncs it. The caller must already have preserved the old file.
+    /// Syncs the new file, renames it into place, and syncs the directory.
     pub(super) fn install(&self) -> io::Result<()> {
         self.sync()?;
         install(&self.temporary, &self.old)?;

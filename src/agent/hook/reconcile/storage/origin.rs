@@ -118,8 +118,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record which keys the hook had, so look for a sufficient key
-        // among all current keys.
+        // Releases up to 0.2.0 did not record the hook's keys, so pause the hook unless some
+        // current key shows that the data is back.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

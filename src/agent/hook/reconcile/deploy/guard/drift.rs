@@ -15,8 +15,8 @@ impl Guard {
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 
-        // Do not correct the files' attributes if there is no rendering. The hook may be paused
-        // because its keys are missing, and must then leave manual changes alone.
+        // Leave modes and owners alone while `prepared` is `None`, because a hook that is paused
+        // for missing keys must not revert manual changes.
         if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
             return;
         }

@@ -62,6 +62,8 @@ use v3::etcd;
 
 /// An `etcdctl` command: its clap definition, the function that runs it, and its retry and timeout policy.
 struct Verb {
+    /// The name in the clap definition, repeated here so that finding a command builds no other definitions.
+    name: &'static str,
     command: fn() -> Command,
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
     policy: ChoosePolicy,
@@ -69,11 +71,13 @@ struct Verb {
 
 /// Creates a row of [`GROUPS`].
 const fn verb(
+    name: &'static str,
     command: fn() -> Command,
     run: fn(&GlobalOptions, &ArgMatches) -> Result<(), Exit>,
     policy: ChoosePolicy,
 ) -> Verb {
     Verb {
+        name,
         command,
         run,
         policy,
@@ -92,97 +96,97 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "v2 keys",
         verbs: &[
-            verb(keys::ls::command, keys::ls::run, policy::request),
-            verb(keys::get::command, keys::get::run, policy::request),
-            verb(keys::set::command, keys::set::run, policy::request),
-            verb(keys::mk::command, keys::mk::run, policy::request),
-            verb(keys::update::command, keys::update::run, policy::request),
-            verb(keys::rm::command, keys::rm::run, policy::request),
-            verb(keys::mkdir::command, keys::mkdir::run, policy::request),
-            verb(keys::setdir::command, keys::setdir::run, policy::request),
-            verb(keys::updatedir::command, keys::updatedir::run, policy::request),
-            verb(keys::rmdir::command, keys::rmdir::run, policy::request),
-            verb(keys::txn::command, keys::txn::run, policy::request),
-            verb(keys::watch::command, keys::watch::run, policy::watch),
+            verb("ls", keys::ls::command, keys::ls::run, policy::request),
+            verb("get", keys::get::command, keys::get::run, policy::request),
+            verb("set", keys::set::command, keys::set::run, policy::request),
+            verb("mk", keys::mk::command, keys::mk::run, policy::request),
+            verb("update", keys::update::command, keys::update::run, policy::request),
+            verb("rm", keys::rm::command, keys::rm::run, policy::request),
+            verb("mkdir", keys::mkdir::command, keys::mkdir::run, policy::request),
+            verb("setdir", keys::setdir::command, keys::setdir::run, policy::request),
+            verb("updatedir", keys::updatedir::command, keys::updatedir::run, policy::request),
+            verb("rmdir", keys::rmdir::command, keys::rmdir::run, policy::request),
+            verb("txn", keys::txn::command, keys::txn::run, policy::request),
+            verb("watch", keys::watch::command, keys::watch::run, policy::watch),
         ],
     },
     Group {
         heading: "v3 keys and leases",
-        verbs: &[verb(v3::command, v3::run, v3::choose_policy)],
+        verbs: &[verb("v3", v3::command, v3::run, v3::choose_policy)],
     },
     Group {
         heading: "Configuration",
         verbs: &[
-            verb(hook::render::command, hook::render::run, policy::offline),
-            verb(change::diff::command, change::diff::run, policy::request),
-            verb(change::apply::command, change::apply::run, policy::patient),
-            verb(change::undo::command, change::undo::run, policy::patient),
-            verb(history::command, history::run, policy::request),
+            verb("render", hook::render::command, hook::render::run, policy::offline),
+            verb("diff", change::diff::command, change::diff::run, policy::request),
+            verb("apply", change::apply::command, change::apply::run, policy::patient),
+            verb("undo", change::undo::command, change::undo::run, policy::patient),
+            verb("history", history::command, history::run, policy::request),
         ],
     },
     Group {
         heading: "Hooks",
         verbs: &[
-            verb(hook::command, hook::run, policy::hook),
-            verb(rollout::command, rollout::run, policy::patient),
-            verb(hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
+            verb("hook", hook::command, hook::run, policy::hook),
+            verb("rollout", rollout::command, rollout::run, policy::patient),
+            verb("exec-watch", hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
         ],
     },
     Group {
         heading: "Services and locks",
         verbs: &[
-            verb(announce::command, announce::run, policy::announce),
-            verb(lock::command, lock::run, policy::lock),
-            verb(lock::old_command, lock::run, policy::lock),
-            verb(reboot::command, reboot::run, policy::reboot),
+            verb("announce", announce::command, announce::run, policy::announce),
+            verb("with-lock", lock::command, lock::run, policy::lock),
+            verb("lock", lock::old_command, lock::run, policy::lock),
+            verb("reboot", reboot::command, reboot::run, policy::reboot),
         ],
     },
     Group {
         heading: "Monitoring",
         verbs: &[
-            verb(health::status::command, health::status::run, policy::status),
-            verb(health::doctor::command, health::doctor::run, policy::request),
-            verb(health::cluster_health::command, health::cluster_health::run, policy::request),
-            verb(cluster::alarm::command, cluster::alarm::run, policy::request),
-            verb(health::debug::command, health::debug::run, policy::request),
+            verb("status", health::status::command, health::status::run, policy::status),
+            verb("doctor", health::doctor::command, health::doctor::run, policy::request),
+            verb("cluster-health", health::cluster_health::command, health::cluster_health::run, policy::request),
+            verb("alarm", cluster::alarm::command, cluster::alarm::run, policy::request),
+            verb("debug", health::debug::command, health::debug::run, policy::request),
         ],
     },
     Group {
         heading: "Cluster",
         verbs: &[
-            verb(cluster::member::command, cluster::member::run, policy::request),
-            verb(cluster::config::command, cluster::config::run, policy::request),
-            verb(cluster::version::command, cluster::version::run, policy::request),
-            verb(cluster::recover::command, cluster::recover::run, policy::offline),
-            verb(cluster::discovery::command, cluster::discovery::run, policy::offline),
+            verb("member", cluster::member::command, cluster::member::run, policy::request),
+            verb("config", cluster::config::command, cluster::config::run, policy::request),
+            verb("cluster-version", cluster::version::command, cluster::version::run, policy::request),
+            verb("recover", cluster::recover::command, cluster::recover::run, policy::offline),
+            verb("discovery", cluster::discovery::command, cluster::discovery::run, policy::offline),
         ],
     },
     Group {
         heading: "Backups",
         verbs: &[
-            verb(backup::snapshot::command, backup::snapshot::run, policy::snapshot),
-            verb(backup::export::command, backup::export::run, policy::request),
-            verb(backup::import::command, backup::import::run, policy::request),
+            verb("snapshot", backup::snapshot::command, backup::snapshot::run, policy::snapshot),
+            verb("export", backup::export::command, backup::export::run, policy::request),
+            verb("import", backup::import::command, backup::import::run, policy::request),
         ],
     },
     Group {
         heading: "Security",
         verbs: &[
-            verb(security::tls::command, security::tls::run, policy::offline),
-            verb(security::secret::command, security::secret::run, policy::offline),
-            verb(security::token::command, security::token::run, policy::request),
-            verb(host::command, host::run, policy::host),
-            verb(security::auth::command, security::auth::run, policy::request),
-            verb(security::user::command, security::user::run, policy::request),
-            verb(security::role::command, security::role::run, policy::request),
+            verb("tls", security::tls::command, security::tls::run, policy::offline),
+            verb("secret", security::secret::command, security::secret::run, policy::offline),
+            verb("token", security::token::command, security::token::run, policy::request),
+            verb("host", host::command, host::run, policy::host),
+            verb("auth", security::auth::command, security::auth::run, policy::request),
+            verb("user", security::user::command, security::user::run, policy::request),
+            verb("role", security::role::command, security::role::run, policy::request),
         ],
     },
     Group {
         heading: "Tools",
         verbs: &[
-            verb(bench::command, bench::measure, policy::bench),
-            verb(manual::completion::command, manual::completion::run, policy::offline),
-            verb(manual::man::command, manual::man::run, policy::offline),
+            verb("bench", bench::command, bench::measure, policy::bench),
+            verb("completion", manual::completion::command, manual::completion::run, policy::offline),
+            verb("man", manual::man::command, manual::man::run, policy::offline),
         ],
     },
 ];
@@ -216,7 +220,10 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 
 /// Returns whether errors must be printed as JSON. Scans the arguments directly, because they may have failed to parse.
 fn wants_json(arguments: Vec<OsString>) -> bool {
-    let Ok(words) = argv::normalize(&Parser::new(Mode::Own).sparse(&arguments), arguments) else {
+    let candidates = Parser::new(Mode::Own).list_candidates(&arguments);
+    let mut command = root(Mode::Own).subcommands(candidates);
+    command.build();
+    let Ok(words) = argv::normalize(&command, arguments) else {
         return false;
     };
 
@@ -247,7 +254,7 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         )));
     }
 
-    let Some(verb) = verbs().find(|verb| (verb.command)().get_name() == name) else {
+    let Some(verb) = verbs().find(|verb| verb.name == name) else {
         return Err(Exit::usage(format!("unknown command {name}")));
     };
     let global = GlobalOptions::read(mode, (verb.policy)(inner), &matches)?;
@@ -330,26 +337,37 @@ impl Parser {
 
     /// Parses a command line without building the help. Returns `None` on any error, which [`Self::parse`] then explains.
     fn try_parse(self, arguments: &[OsString]) -> Option<(ArgMatches, bool)> {
-        let command = self.sparse(arguments);
-        let words = argv::normalize(&command, arguments.iter().cloned()).ok()?;
-        let (name, inner) = command_path(&words);
-        let is_etcd = etcd::is_active(self.commands, name, inner);
-        Some((command.try_get_matches_from(&words).ok()?, is_etcd))
+        self.list_candidates(arguments).find_map(|candidate| {
+            let mut command = root(self.mode).subcommand(candidate);
+            command.build();
+
+            let words = argv::normalize(&command, arguments.iter().cloned()).ok()?;
+            let (name, inner) = command_path(&words);
+            let is_etcd = etcd::is_active(self.commands, name, inner);
+            Some((command.try_get_matches_from(&words).ok()?, is_etcd))
+        })
     }
 
-    /// Builds a clap command with only the subcommands named in `arguments`. Building all of them would dominate startup time.
-    fn sparse(self, arguments: &[OsString]) -> Command {
-        let is_named = |command: &Command| {
-            let mut names = command.get_all_aliases().chain([command.get_name()]);
-            names.any(|name| arguments.iter().any(|word| word == name))
-        };
+    /// Lists the commands whose names occur in `arguments`, in that order. There can be several, as in `announce --api v3`.
+    ///
+    /// The definitions are built on demand. Building all of them would dominate the startup time, and a long-running
+    /// command would keep their memory.
+    fn list_candidates(self, arguments: &[OsString]) -> impl Iterator<Item = Command> {
+        let mut etcd_commands = etcd::commands(self.commands);
+        let mut native_verbs: Vec<_> = verbs().collect();
+        native_verbs.retain(|verb| !etcd::is_active(self.commands, verb.name, ""));
 
-        let commands = groups(self.commands)
-            .into_iter()
-            .flat_map(|(_, commands)| commands);
-        let mut command = root(self.mode).subcommands(commands.filter(is_named));
-        command.build();
-        command
+        arguments.iter().filter_map(move |word| {
+            if let Some(position) = native_verbs.iter().position(|verb| word == verb.name) {
+                let verb = native_verbs.swap_remove(position);
+                return Some(etcd::extend((verb.command)()));
+            }
+
+            let position = etcd_commands.iter().position(|command| {
+                word == command.get_name() || command.get_all_aliases().any(|alias| word == alias)
+            })?;
+            Some(etcd_commands.swap_remove(position))
+        })
     }
 }
 
@@ -425,7 +443,7 @@ fn command(mode: Mode) -> Command {
     } else {
         "With ETCDCTL_DEFAULT_API=3, or 3 in /etc/etcd/default-api, the commands of etcdctl v3 need no v3, and take the \
          variables and have the exit statuses of etcd's etcdctl 3.5. ETCDCTL_API=2 overrides that. With ETCDCTL_API=3 alone, \
-         etcd's forms of snapshot and member run where ours fail."
+         snapshot and member fall back to etcd 3's commands."
     };
 
     let mut command = root(mode)

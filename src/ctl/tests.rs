@@ -88,12 +88,41 @@ fn the_help_lists_each_visible_command_under_its_heading() {
 }
 
 #[test]
+fn a_value_may_be_the_name_of_another_command() {
+    for (mode, line, command, is_etcd) in [
+        (
+            Mode::Own,
+            "etcdctl announce --api v3 /k v",
+            "announce",
+            false,
+        ),
+        (Mode::Own, "etcdctl -u host set get set", "set", false),
+        (
+            Mode::Own,
+            "etcdctl -u host endpoint status",
+            "endpoint",
+            true,
+        ),
+        (Mode::Etcd, "etcdctl --user get put ls put", "put", true),
+    ] {
+        let words = Vec::from_iter(line.split(' ').map(OsString::from));
+        let parsed = Parser::new(mode).try_parse(&words).expect(line);
+        assert_eq!(
+            (parsed.0.subcommand_name(), parsed.1),
+            (Some(command), is_etcd)
+        );
+    }
+}
+
+#[test]
 fn the_definitions_are_valid() {
     command(Mode::Own).debug_assert();
     command(Mode::Etcd).debug_assert();
     let mut names: Vec<String> = verbs()
         .map(|verb| (verb.command)().get_name().to_owned())
         .collect();
+    assert_eq!(names, Vec::from_iter(verbs().map(|verb| verb.name)));
+
     let count = names.len();
     names.sort();
     names.dedup();
@@ -170,7 +199,7 @@ fn flags_are_read_at_any_position() {
         let words = argv::normalize(&command, words).expect("words");
         let matches = command.try_get_matches_from_mut(words).expect("good");
         let (name, inner) = matches.subcommand().expect("a command");
-        let verb = super::verbs().find(|verb| (verb.command)().get_name() == name);
+        let verb = super::verbs().find(|verb| verb.name == name);
         let policy = (verb.expect("a row").policy)(inner);
         GlobalOptions::read(Mode::Own, policy, &matches).expect("flags")
     };

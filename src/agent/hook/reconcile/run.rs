@@ -25,6 +25,7 @@ use super::storage::claim::{ClaimError, claim, inherit_pending_command};
 use super::storage::origin::Origin;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
+use super::template::sandbox;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::event::run::RunError;
 use crate::agent::hook::lookout::Lookout;
@@ -280,6 +281,10 @@ impl Run {
             notify: Rc::clone(&self.notify),
             print,
         };
+
+        if plan.has_templates() {
+            sandbox::prestart();
+        }
 
         let preparing = async move {
             let keys = if probe == confirmed {

@@ -37,6 +37,9 @@ const SLOW_AFTER: Duration = Duration::from_millis(250);
 /// Maximum number of engine instructions per template when it runs on a thread instead of in a child process.
 const FUEL_ON_THREAD: u64 = 20_000_000;
 
+/// The time for which a child that was started in advance waits for its first job.
+const PRESTART_LIFETIME: Duration = Duration::from_millis(50);
+
 /// The limits on concurrent jobs, which bound memory use. Slow jobs have separate slots, so that they cannot block quick jobs.
 static QUICK_SLOTS: Semaphore = Semaphore::const_new(2);
 static SLOW_SLOTS: Semaphore = Semaphore::const_new(2);
@@ -79,6 +82,22 @@ pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, Sandbox
         Err(SandboxError::Cancelled) => run_in_slot(&job, tree, true).await,
         result => result,
     }
+}
+
+/// Starts a child in the background, so that its startup overlaps the caller's wait for the keys.
+pub(crate) fn prestart() {
+    let pool = Pool::join();
+    let is_in_use = Arc::strong_count(&pool) > 1;
+    if is_in_use || !IS_ENABLED.load(Ordering::Relaxed) {
+        return;
+    }
+
+    tokio::task::spawn_blocking(move || {
+        // Hold the lock during the start, so that a job waits for this child instead of starting
+        // another. Ignore an error, because the job then tries again and reports it.
+        lock(&pool.0).extend(Worker::start());
+        std::thread::sleep(PRESTART_LIFETIME);
+    });
 }
 
 async fn run_in_slot(

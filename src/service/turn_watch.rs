@@ -27,6 +27,10 @@ const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 /// request.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The average time between two resent steps at one member, at the least. With over 100 long polls,
+/// it lengthens [`STEP_INTERVAL`], so that the rate of these requests does not grow with the fleet.
+const STEP_SPACING: Duration = Duration::from_millis(300);
+
 /// The long polls of hooks that are waiting for rollout updates. Their number needs no limit here,
 /// because each belongs to an HTTP request, and the listener limits those.
 #[derive(Default)]
@@ -146,7 +150,9 @@ impl Service {
         let rules = read_rules();
 
         loop {
-            sleep(STEP_INTERVAL).await;
+            let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
+            sleep(STEP_INTERVAL.max(STEP_SPACING * watchers)).await;
+
             let has_leader = self.applied().raft_status.leader.is_some();
             if !has_leader || self.records_revision() != revision || read_rules() != rules {
                 return;

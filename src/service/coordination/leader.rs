@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::error;
 
 use super::entries::to_entries;
@@ -14,7 +14,7 @@ use crate::access::Author;
 use crate::cluster::Refusal;
 use crate::consensus::authorship::find_author;
 use crate::consensus::{Handle, Role};
-use crate::fleet::rollout::coordinator::{Coordinator, Decision, Observations};
+use crate::fleet::rollout::coordinator::{Coordinator, Decision, Observations, confirm_repetition};
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{self, Change, FleetRequest, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
@@ -25,6 +25,7 @@ use crate::service::reboot_lock::holds_reboot_lock;
 use crate::service::unix_time;
 use crate::store::codec::{encode_authored, encode_decision};
 use crate::store::{FleetDecision, Store};
+use crate::util::tick::next_tick;
 
 /// The interval at which the coordinator runs while a pending decision may depend on a host report.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
@@ -87,29 +88,31 @@ impl LeaderCoordinator {
     pub(super) async fn keep_ticking(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         let mut changes = self.reports.subscribe();
-        let mut last_tick = Instant::now();
-        let mut last_gathering = Instant::now();
+        let mut tick_due = next_tick(IDLE_TICK_INTERVAL);
+        let mut gathering_due = next_tick(BUSY_TICK_INTERVAL);
         let mut last_term = None;
 
         loop {
             // Wake up early when a host's report changes, because the change may allow the next
             // host to take its turn.
-            let has_new_report = timeout(BUSY_TICK_INTERVAL, changes.changed()).await.is_ok();
+            let has_new_report = timeout_at(next_tick(BUSY_TICK_INTERVAL), changes.changed())
+                .await
+                .is_ok();
             let term = self.find_own_term();
             let is_busy = self.is_busy.load(Ordering::Relaxed)
                 || term.is_some() && self.has_new_change() && self.has_fleet();
-            let is_due = is_busy || has_new_report || last_tick.elapsed() >= IDLE_TICK_INTERVAL;
+            let is_due = is_busy || has_new_report || Instant::now() >= tick_due;
             if term.is_none() || !is_due {
                 continue;
             }
 
-            let needs_reports = is_busy && last_gathering.elapsed() >= BUSY_TICK_INTERVAL;
+            let needs_reports = is_busy && Instant::now() >= gathering_due;
             if term != last_term || needs_reports {
-                last_gathering = Instant::now();
+                gathering_due = next_tick(BUSY_TICK_INTERVAL);
                 self.gather_reports().await;
             }
 
-            last_tick = Instant::now();
+            tick_due = next_tick(IDLE_TICK_INTERVAL);
             last_term = term;
             if !self.has_fleet() {
                 self.is_busy.store(false, Ordering::Relaxed);
@@ -147,6 +150,12 @@ impl LeaderCoordinator {
         // Wait for a read barrier. It ensures that earlier leaders' entries are applied. It also
         // confirms the quorum, so that an isolated leader does not act on expired timers.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
+        if let Some(request) = &request
+            && let Some(reply) = self.confirm_repetition(request)
+        {
+            return Ok(reply);
+        }
+
         let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
         let mut current = locking.await.map_err(|_| Refusal::Busy)?;
         if self.find_own_term() != Some(term) {
@@ -174,6 +183,21 @@ impl LeaderCoordinator {
                 .await
         });
         deciding.await.map_err(|_| Refusal::LeadershipLost)?
+    }
+
+    /// Replies to a hook that only repeats its last report, so that it need not queue for a decision.
+    fn confirm_repetition(&self, request: &FleetRequest) -> Option<FleetReply> {
+        let store = self.handle.applied().store.clone();
+        let table = store.records().table()?;
+        if table.find_unreadable().is_some() {
+            return None;
+        }
+
+        let response = confirm_repetition(table.state(), &store, request)?;
+        Some(FleetReply::Decided {
+            response: Box::new(response),
+            has_changed: false,
+        })
     }
 
     async fn decide_and_commit(

@@ -28,6 +28,7 @@ mod operator;
 mod pauses;
 mod queue;
 mod redundancy;
+mod repetition;
 mod roles;
 pub(crate) mod rules;
 mod steps;
@@ -45,6 +46,7 @@ pub(crate) use self::observations::{
 };
 use self::queue::Answer;
 pub(crate) use self::queue::Queue;
+pub(crate) use self::repetition::confirm_repetition;
 use self::steps::Step;
 use self::timers::Timers;
 use super::state::{FleetState, Health, Redundancy, RolloutState};

@@ -170,7 +170,7 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
-        peer.host != member.host && may_count && is_wanted(peer.instance.health)
+        is_wanted(peer.instance.health) && may_count && peer.host != member.host
     })
 }
 

@@ -6,6 +6,7 @@ mod health;
 pub(crate) mod key_log;
 mod outcomes;
 mod queue;
+mod repetition;
 mod roles;
 mod site;
 mod table;

@@ -1,6 +1,6 @@
 //! The records of any cluster version, with the rules that change them. It stands in for the log and the members.
 
-use crate::fleet::rollout::coordinator::{Coordinator, Observations, Queue};
+use crate::fleet::rollout::coordinator::{Coordinator, Observations, Queue, confirm_repetition};
 use crate::fleet::rollout::legacy::{Rank, Records, TurnQueue};
 use crate::fleet::rollout::state::{FleetState, Priority, RecordTable, Rollout};
 use crate::fleet::rollout::{
@@ -75,6 +75,17 @@ impl Replica {
             Self::Decoded(state) => state,
             Self::Encoded(table) => table.state(),
         };
+
+        if let Some(request) = request
+            && let Some(response) = confirm_repetition(before, observed.history, request)
+        {
+            return Ok(Proposal {
+                response,
+                replica: None,
+                required_announcements: Vec::new(),
+                undo: None,
+            });
+        }
 
         let decision = coordinator.decide(before, observed, request)?;
         Ok(Proposal {

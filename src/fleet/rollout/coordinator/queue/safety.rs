@@ -20,6 +20,8 @@ pub(super) struct Safety<'a> {
     /// The results of `list_announced`, by directory.
     listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
     services: OnceCell<Services<'a>>,
+    /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
+    owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
     /// A cache with one entry per rollout. The entry holds a blocker if a service has failed on a
     /// host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
@@ -32,6 +34,7 @@ impl<'a> Safety<'a> {
             list_announced,
             listings: RefCell::default(),
             services: OnceCell::new(),
+            owners: OnceCell::new(),
             losses: RefCell::default(),
         }
     }
@@ -430,8 +433,11 @@ impl<'a> Safety<'a> {
                 && !goes_down_too
                 && !self.precedes_first_report(other, planned)
                 && self
-                    .list_peers(planned, service)
-                    .filter(|peer| peer.key == *other)
+                    .list_owners(other)
+                    .iter()
+                    .copied()
+                    .filter(|owner| ServicePattern::of(owner.key, owner.host) == Some(service))
+                    .filter(|owner| is_peer(owner, planned))
                     .all(is_usable)
         };
 
@@ -513,20 +519,40 @@ impl<'a> Safety<'a> {
         planned: &Disruption<'a>,
         service: ServicePattern<'a>,
     ) -> impl Iterator<Item = Member<'a>> {
-        let members = self
-            .services
-            .get_or_init(|| group_by_service(self.state))
-            .get(&service);
-
-        members.into_iter().flatten().copied().filter(|peer| {
-            let is_in_rollout = || {
-                planned
-                    .hook
-                    .is_some_and(|hook| hook.rollout.participants.contains_key(peer.host))
-            };
-            peer.host != planned.host && (!peer.instance.is_unproven || is_in_rollout())
-        })
+        let members = self.services().get(&service);
+        members
+            .into_iter()
+            .flatten()
+            .copied()
+            .filter(|member| is_peer(member, planned))
     }
+
+    /// Lists the instances that are announced under `key`.
+    fn list_owners(&self, key: &str) -> &[Member<'a>] {
+        let owners = self.owners.get_or_init(|| {
+            let mut owners = BTreeMap::<_, Vec<_>>::new();
+            for member in self.services().values().flatten() {
+                owners.entry(member.key).or_default().push(*member);
+            }
+            owners
+        });
+        owners.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    fn services(&self) -> &Services<'a> {
+        self.services.get_or_init(|| group_by_service(self.state))
+    }
+}
+
+/// Returns whether `member` runs on another host than `planned`, and is either authenticated or in
+/// the same rollout.
+fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
+    let is_in_rollout = || {
+        planned
+            .hook
+            .is_some_and(|hook| hook.rollout.participants.contains_key(member.host))
+    };
+    member.host != planned.host && (!member.instance.is_unproven || is_in_rollout())
 }
 
 /// Returns a blocker if all turns of the waiter's rollout are taken, or if the first host to try

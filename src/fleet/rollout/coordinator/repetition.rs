@@ -1,0 +1,56 @@
+//! A shortcut for an idle hook that reports again that it is up to date.
+//!
+//! A full decision examines every host. After an election, all hooks repeat their reports at once,
+//! and a full decision for each of them would overload the leader of a large fleet.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::observations::{Evidence, Observations};
+use super::{ChangeHistory, HookReports, carry_out};
+use crate::fleet::rollout::state::FleetState;
+use crate::fleet::rollout::{Change, FleetRequest, Response, RolloutStep, Verdict};
+
+/// Returns the response to an `Applied` report that changes no record, or `None` if the request
+/// needs a full decision.
+pub(crate) fn confirm_repetition(
+    before: &FleetState,
+    history: &dyn ChangeHistory,
+    request: &FleetRequest,
+) -> Option<Response> {
+    let FleetRequest::Change(change) = request else {
+        return None;
+    };
+    let Change::Step {
+        host,
+        request: report,
+        origin,
+        ..
+    } = &**change
+    else {
+        return None;
+    };
+
+    let mut services = origin.iter().flat_map(|origin| &origin.services);
+    let names_unknown_service = services.any(|key| before.instance(host, key).is_none());
+    if names_unknown_service || !matches!(report.step, RolloutStep::Applied { .. }) {
+        return None;
+    }
+
+    // Use empty observations, because the rules for an `Applied` report read only the records.
+    let observed = Observations {
+        now: Duration::ZERO,
+        unix_time: 0,
+        hosts: &BTreeMap::new(),
+        list_announcements: &|_| Vec::new(),
+        find_failing_follower: &|_| None,
+        holds_reboot_lock: &|_| false,
+        history,
+        hook_reports: &HookReports::default(),
+    };
+    let mut state = before.clone();
+    let answer = carry_out(&mut state, &Evidence::new(&observed, false), request).ok()?;
+
+    let is_repetition = answer.verdict == Verdict::Accepted && state == *before;
+    is_repetition.then(|| Response::new(before.revision, Verdict::Accepted))
+}

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use super::error::Cause;
 use super::sync::lock;
 use crate::cluster::Address;
-use crate::util::tick::next_tick;
+use crate::util::tick::wait_for_tick;
 
 /// The interval of the checks.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(2);
@@ -156,7 +156,7 @@ impl Monitor {
 
     async fn run(monitor: Weak<Self>, verdicts: &watch::Sender<Verdict>) {
         loop {
-            sleep_until(next_tick(HEARTBEAT_EVERY)).await;
+            wait_for_tick(HEARTBEAT_EVERY).await;
             if let Some(check) = monitor.upgrade().and_then(|monitor| monitor.next_check()) {
                 // Without a receiver, this task is about to end.
                 let _ = verdicts.send(check.await);

@@ -21,6 +21,7 @@ use crate::server::proxy::{self, Proxy};
 use crate::server::tls::{Fingerprint, fingerprint};
 use crate::server::{Condition, Server, Tls, other_etcd};
 use crate::store::Store;
+use crate::util::tick::wait_for_tick;
 
 /// The time by which each notification extends systemd's start timeout. Notifications are repeated,
 /// because replaying a large log or waiting for other members can take arbitrarily long.
@@ -172,14 +173,24 @@ impl Observed {
     }
 
     /// Waits until the role or the certificate expiry differs from `known`. Changes of index and term are ignored.
-    async fn changed(&self, known: &Status, tls: &Tls) {
+    async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
-            sleep(LEADER_INTERVAL).await;
+            self.wait_for_update().await;
             let current = self.status(tls);
             if current.role != known.role || current.expired != known.expired {
                 return;
             }
         }
+    }
+
+    /// Waits until the role may have changed. A proxy is notified of changes, but a member must poll.
+    async fn wait_for_update(&mut self) {
+        if let Self::Proxy(route) = self
+            && route.changed().await.is_ok()
+        {
+            return;
+        }
+        wait_for_tick(LEADER_INTERVAL).await;
     }
 }
 
@@ -200,7 +211,7 @@ async fn extend_start() {
 /// Sends readiness, status and watchdog keep-alives to the service manager, and reloads on SIGHUP, until the task
 /// is aborted.
 async fn supervise(
-    condition: Observed,
+    mut condition: Observed,
     mut hangups: signals::Hangups,
     reload: Reload<impl Fn() -> Result<Action, ConfigError>>,
 ) {
@@ -262,7 +273,7 @@ async fn supervise(
                 systemd::ready(&reported.to_string());
             }
             () = condition.changed(&reported, &reload.tls) => {}
-            () = sleep(interval) => {}
+            () = wait_for_tick(interval) => {}
         }
     }
 }

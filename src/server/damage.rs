@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tracing::warn;
 
 use crate::consensus::{DriverInput, Handle, InputSender, Role};
 use crate::membership::Membership;
+use crate::util::tick::wait_for_tick;
 
 /// The reason that is reported when this member's store has diverged.
 const DAMAGE: &str = "the store differs from that of most members at the same index";
@@ -34,7 +34,7 @@ pub(super) fn watch_for_damage(
 async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSender) -> String {
     let mut last_reason = String::new();
     loop {
-        sleep(INTERVAL).await;
+        wait_for_tick(INTERVAL).await;
         let status = handle.applied().raft_status;
         if !status.outvoted {
             continue;

@@ -8,10 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval};
-
 use crate::consensus::{DriverInput, InputSender, Metrics};
 use crate::host::block_device::BlockDevice;
+use crate::util::tick::aligned_interval;
 
 /// The polling interval for the kernel's I/O counters.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -23,8 +22,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(3);
 /// recovers.
 pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: InputSender) {
     let mut device = BlockDevice::of(&directory);
-    let mut ticks = interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(INTERVAL);
     let mut was_stuck = false;
 
     loop {

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 use tracing::debug;
 
 use crate::bootstrap::TokenDirectory;
@@ -16,6 +15,7 @@ use crate::consensus::Handle;
 use crate::host::Failure;
 use crate::net::staggered_race;
 use crate::transport::{Inbox, Local, Purpose, Report, dial};
+use crate::util::tick::wait_for_tick;
 
 /// The interval between searches for moved members while there is no leader. Elections usually finish sooner.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +60,7 @@ impl Search {
         }
 
         loop {
-            sleep(SEARCH_INTERVAL).await;
+            wait_for_tick(SEARCH_INTERVAL).await;
             let members: Vec<Member> = {
                 let applied = handle.applied();
                 if applied.raft_status.leader.is_some() {

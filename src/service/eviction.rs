@@ -15,6 +15,7 @@ use crate::fleet::report::view::{RebootHolder, View};
 use crate::fleet::rollout::{Cause, Change, DrainOrder, Request, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
+use crate::util::tick::wait_for_tick;
 
 /// The interval at which the leader looks for rollout and drain records to remove: those of revoked
 /// hosts, and those that release 0.2.0 created for clients.
@@ -62,7 +63,7 @@ impl Service {
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {
-            tokio::time::sleep(SWEEP_INTERVAL).await;
+            wait_for_tick(SWEEP_INTERVAL).await;
             if self.applied().raft_status.role != Role::Leader {
                 continue;
             }

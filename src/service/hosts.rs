@@ -24,6 +24,7 @@ use crate::membership::presence::{KEYS_MAX, Presence};
 use crate::net::managed::MemberTls;
 use crate::net::tls;
 use crate::store::codec::encode_host_change;
+use crate::util::tick::wait_for_tick;
 
 /// How long the leader must have heard nothing from a host before a worker with a different key
 /// pair may enrol under the same name.
@@ -278,7 +279,7 @@ impl Service {
             }
 
             drop(hosts);
-            tokio::time::sleep(CLOSE_DELAY).await;
+            wait_for_tick(CLOSE_DELAY).await;
         }
     }
 
@@ -287,7 +288,7 @@ impl Service {
     pub(crate) async fn relay_check_ins(self: Arc<Self>) {
         let mut since = Instant::now();
         while let Ok(registrar) = self.registrar() {
-            tokio::time::sleep(RELAY_INTERVAL).await;
+            wait_for_tick(RELAY_INTERVAL).await;
 
             let since = std::mem::replace(&mut since, Instant::now());
             let keys: Vec<_> = (registrar.activity().heard.iter())

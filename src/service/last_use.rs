@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::{Service, unix_time};
 use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
+use crate::util::tick::wait_for_tick;
 
 /// The minimum interval between the log entries in which a member records when hosts last used
 /// their TLS keys.
@@ -97,7 +98,7 @@ impl Service {
     /// Returns immediately if managed TLS is off.
     pub(crate) async fn record_uses(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
-            tokio::time::sleep(INTERVAL).await;
+            wait_for_tick(INTERVAL).await;
 
             let now = unix_time();
             let uses = registrar.uses.collect_unrecorded(&self.hosts(), now);

@@ -24,6 +24,7 @@ use crate::fleet::rollout::{
 use crate::membership::reports::Reports;
 use crate::store::Store;
 use crate::store::codec::encode_record_change;
+use crate::util::tick::wait_for_tick;
 
 /// How often a wait for drain changes checks whether the leader has been lost.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -126,7 +127,7 @@ impl Service {
                 while !has_ended() {
                     tokio::select! {
                         Ok(()) = records.changed() => {}
-                        () = tokio::time::sleep(LEADER_CHECK_INTERVAL) => {}
+                        () = wait_for_tick(LEADER_CHECK_INTERVAL) => {}
                     }
                 }
             })

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::http::Limits;
 use crate::limits::{Client, Exceeded, Resource, Share};
+use crate::util::tick::next_tick;
 
 /// Timeout for the head of a request, from its first byte to its last; a shorter -http-read-timeout applies
 /// instead.
@@ -17,7 +18,7 @@ pub const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 /// Timeout for a client of a watch that does not read, once all buffers are full.
 pub const STREAM_STALL_MAX: Duration = Duration::from_secs(300);
 
-/// Maximum time between two checks of a connection, which is also how late a timeout can be.
+/// The longest interval between the checks of a connection. A timeout can be late by 1.2 intervals.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// Timeout for the next request while no more connections can be accepted.
@@ -152,8 +153,14 @@ impl Activity {
             .into_iter()
             .filter(|limit| !limit.is_zero())
             .fold(CHECK_INTERVAL_MAX, Duration::min);
+
+        // Start at a shared tick, so that one wakeup checks many connections. There are five ticks
+        // per interval, so that the checks of a busy port do not all run at once.
+        let tick = (shortest / 5).max(Duration::from_millis(1));
+        let mut due = next_tick(tick);
         loop {
-            tokio::time::sleep(shortest).await;
+            due += shortest;
+            tokio::time::sleep_until(due).await;
             if self.is_timed_out(limits) {
                 return IdleEvent::TimedOut;
             }

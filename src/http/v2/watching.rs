@@ -11,7 +11,6 @@ use futures_util::future::OptionFuture;
 use futures_util::stream;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request};
-use tokio::time::sleep_until;
 
 use super::nodes::{self, Document};
 use crate::access::Principal;
@@ -23,7 +22,7 @@ use crate::net::watch::{
     PEEK_PARAMETER, PROGRESS_AFTER, PROGRESS_HINT, UNFILTERED_HEADER, is_own_client,
 };
 use crate::service::{Watch, WatchRequest, WatchStart};
-use crate::util::tick::next_tick;
+use crate::util::tick::wait_for_tick;
 
 /// The interval at which an idle stream checks whether a hint is due.
 const HINT_INTERVAL: Duration = Duration::from_secs(2);
@@ -152,6 +151,6 @@ impl EventBody {
 async fn wait_for_other_events(api: &ApiState) {
     let due = api.service.event_counter() + PROGRESS_AFTER;
     while api.service.event_counter() <= due {
-        sleep_until(next_tick(HINT_INTERVAL)).await;
+        wait_for_tick(HINT_INTERVAL).await;
     }
 }

@@ -8,6 +8,7 @@ use super::names::STANDBY_DELAY;
 use super::{Reports, lock};
 use crate::fleet::report::table::SILENCE;
 use crate::store::Store;
+use crate::util::tick::wait_for_tick;
 
 /// The time between two checks for a leader.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,7 +73,7 @@ impl Reports {
                 let since = self.find_available_since().unwrap_or(checked);
                 *lock(&self.availability) = Some(Availability { since, checked });
             }
-            sleep(CHECK_INTERVAL).await;
+            wait_for_tick(CHECK_INTERVAL).await;
         }
     }
 

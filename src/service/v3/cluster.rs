@@ -10,6 +10,7 @@ use crate::cluster::{Address, ClusterVersion, Member, MemberId};
 use crate::service::Service;
 use crate::store::mvcc::Operation;
 use crate::store::{Store, codec};
+use crate::util::tick::wait_for_tick;
 
 /// The interval at which a member checks that the cluster has its current client URLs.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +68,7 @@ impl Service {
                     Err(error) => debug!(%error, "v3 address not recorded yet"),
                 }
             }
-            tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+            wait_for_tick(ANNOUNCE_INTERVAL).await;
         }
     }
 
@@ -87,7 +88,7 @@ impl Service {
                     debug!(?refused, "client URLs not recorded yet");
                 }
             }
-            tokio::time::sleep(ANNOUNCE_INTERVAL).await;
+            wait_for_tick(ANNOUNCE_INTERVAL).await;
         }
     }
 }

@@ -72,8 +72,9 @@ impl BackupStatus {
         };
 
         let succeeded_at = modified(directory.join(".last-success"));
-        // Older releases did not write `.last-result`. If that file is missing and no success is
-        // recorded, count the backup's age from when the timer last fired.
+        // Older releases did not write `.last-result`, so a backup may have run without leaving a
+        // record. If both record files are missing, assume that the last backup was made when the
+        // systemd timer last fired.
         let timer_stamp = modified(TIMER_STAMP);
         let elapsed_at = if record.is_none() { timer_stamp } else { None };
         let since = scheduled_at.and(succeeded_at.or(scheduled_at.max(elapsed_at)));

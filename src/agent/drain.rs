@@ -25,7 +25,8 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// call to [`DrainWatch::confirm`] restarts the timeout.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The delay after a request that failed, and the shortest time between two checks.
+/// The delay before retrying a failed request. It is also the minimum interval between two checks
+/// of the drain state.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 /// The time to wait for the local daemon before sending a hedged request to the other members.
@@ -79,8 +80,9 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any drain last changed. The daemon returns it whenever it renews the
-    /// announced key on this process's behalf.
+    /// The revision of the latest change to any drain, as returned by the daemon each time that it
+    /// renews this process's announced key. While it stays the same, the drain state need not be
+    /// polled again.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -101,17 +103,19 @@ enum Checked {
 /// The connection to this host's daemon, which may not be running.
 struct Daemon {
     client: Client,
-    /// Whether the command was given other endpoints, and so works without the daemon.
+    /// Whether this process has endpoints other than the local daemon, and so can work without the
+    /// daemon.
     is_optional: bool,
     /// Whether the daemon is among the command's endpoints. If not, the daemon may belong to a
     /// different cluster than those endpoints.
     is_endpoint: bool,
-    /// The client for the command's endpoints.
+    /// The client for the cluster that this `etcdctl` command connects to.
     cluster: Arc<Client>,
 }
 
 impl Daemon {
-    /// Returns whether the daemon is known to belong to a different cluster than the command's endpoints.
+    /// Returns whether the local daemon is known to belong to a different cluster than the one that
+    /// this `etcdctl` command connects to.
     async fn is_foreign(&self) -> bool {
         if self.is_endpoint {
             return false;
@@ -151,8 +155,8 @@ impl Daemon {
             }
         };
 
-        // Retry with all endpoints, including the local daemon that has just failed. If it is a
-        // standby that cannot forward requests, it can still redirect them.
+        // Retry through all endpoints. Include the local daemon although it has just failed,
+        // because a standby that cannot forward a request can still redirect it.
         self.fetch_by_name(name, &members).await.or(Err(error))
     }
 
@@ -186,7 +190,7 @@ fn accept_final(error: RecordError) -> Result<Checked, RecordError> {
 
 impl DrainWatch {
     /// Creates a watch on whether this host is drained. `connect` builds a client for the local
-    /// daemon, and need not log in.
+    /// daemon. That client needs no credentials.
     pub(crate) fn new(
         cluster: &Arc<Client>,
         has_several_endpoints: bool,
@@ -208,7 +212,7 @@ impl DrainWatch {
         }))
     }
 
-    /// Creates an observer that never reports a drain.
+    /// Creates a watcher that never reports a drain.
     pub(crate) fn disabled() -> Self {
         Self::of(None)
     }
@@ -250,7 +254,7 @@ impl DrainWatch {
         }
     }
 
-    /// Waits until the host is known not to be drained.
+    /// Waits until a check confirms that this host is in service, with no drain.
     pub(crate) async fn resumed(&self) {
         let _ = self
             .subscribe()
@@ -258,9 +262,11 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision of the latest drain change, as the daemon returned it with a batched
-    /// TTL renewal. Pass only a revision that was just received, because this call postpones the
-    /// next poll for drains.
+    /// Records the revision at which drains last changed, as reported in the daemon's response to a
+    /// TTL renewal.
+    ///
+    /// Pass only a revision that was just received, because this call postpones the next poll for
+    /// drains.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -324,9 +330,9 @@ impl DrainWatch {
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // The local daemon is unreachable, but the command can use other endpoints, so
-                // assume that the host is not drained. `check` does not assume this, because its
-                // timeout may be too short to tell a slow daemon from an unreachable one.
+                // Assume that the host is not drained if its daemon is unreachable and the command
+                // has other endpoints. Decide this here rather than in `check`, whose timeout may
+                // be too short to tell a slow daemon from an unreachable one.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }
@@ -335,10 +341,12 @@ impl DrainWatch {
         }
     }
 
-    /// Waits until a drain may have changed after `revision`.
+    /// Waits until the host's drains may have changed since `revision`. Returns when any of these
+    /// happens:
     ///
-    /// Also returns when the long poll to the daemon ends. It gives up on that poll if no TTL
-    /// renewal has reported the drain revision (see [`Self::confirm`]) for [`POLL_TIMEOUT`].
+    /// - The long poll to the daemon ends.
+    /// - The response to a TTL renewal carries a newer drain revision (see [`Self::confirm`]).
+    /// - No renewal response has arrived for [`POLL_TIMEOUT`].
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {

@@ -1,4 +1,5 @@
-//! The agents that run on each host beside its daemon. Each is a process of `etcdctl`, and uses only the API.
+//! The agents that run on each host, such as hooks and announcers. Each agent is an `etcdctl`
+//! process, and reaches the cluster only through the client API.
 
 pub(crate) mod announce;
 pub(crate) mod backups;

@@ -70,7 +70,8 @@ impl LocalService {
 
 /// A service's progress towards being announced again.
 ///
-/// The order of the variants matters: if a key has several announcers, the variant declared last wins.
+/// The order of the variants matters: if a key has several announcers, the service's state is the
+/// maximum of their states.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServiceReturn {
     /// No announcer runs.
@@ -100,13 +101,15 @@ impl ServiceReturn {
     }
 }
 
-/// Lists the services that must be announced again after a disruption. The list is empty if the host report is unreadable.
+/// Lists the services that this host announces, so that the caller can wait for them to return
+/// after a restart. Returns an empty list if the host's report cannot be read.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
     let report = read_complete_report(client).await;
     report.as_ref().map(list_reported).unwrap_or_default()
 }
 
-/// Reads the report of this host, and waits briefly for a daemon that is restarting.
+/// Reads this host's status report from the local daemon. Retries briefly if the daemon is
+/// restarting.
 ///
 /// # Errors
 ///
@@ -117,8 +120,8 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
         let report = read_own_report(client).await;
         let is_restarting = match &report {
             Ok(report) => is_incomplete(report, Timestamp::now()),
-            // Retry only if the socket file exists. A configured socket path is not enough, because
-            // the systemd units set it even on hosts without a daemon.
+            // Assume that the daemon is restarting only if its socket file exists. The systemd
+            // units configure a socket path even on hosts that run no daemon.
             Err(error) => {
                 error.kind() == io::ErrorKind::NotConnected
                     && client.local_daemon().existing_socket().is_some()
@@ -132,7 +135,8 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
     }
 }
 
-/// Lists the services whose keys may currently exist, and the healthy services that are withdrawn only because of a drain.
+/// Lists the services in `report` that count as live: those that may be announced, and healthy ones
+/// that are withdrawn only because of a drain.
 pub(crate) fn list_reported(report: &Report) -> Vec<LocalService> {
     let items = report.items.services.iter();
     let live = items.filter(|item| may_be_announced(item) || is_only_drained(item));
@@ -185,7 +189,8 @@ pub(crate) fn may_be_announced(service: &Item) -> bool {
 }
 
 pub(crate) fn is_only_drained(service: &Item) -> bool {
-    // Fall back to `detail`, because 0.2.0 does not report `is_failing` and sets a detail only on failure.
+    // An announcer of release 0.2.0 does not report `is_failing`. Infer it from `detail`, which
+    // that release sets only on failure.
     service.state == DRAINED && !service.is_failing.unwrap_or(!service.detail.is_empty())
 }
 

@@ -11,7 +11,6 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,InactiveExitTimestampMonotonic,BindsTo,Requires,PartOf";
 
-/// A snapshot of a systemd unit's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnitState {
     active_state: String,

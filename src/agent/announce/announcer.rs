@@ -34,7 +34,6 @@ pub(super) enum AnnouncerInput {
 /// A function that fetches the cluster's member list, or returns why no member responds.
 pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), String>>;
 
-/// The shared components that the announcer loop uses.
 #[derive(Clone, Copy)]
 pub(super) struct AnnouncerParts<'a> {
     pub(super) client: &'a Arc<Client>,
@@ -100,8 +99,8 @@ pub(super) struct Announcer<'a, 'c, K> {
     /// The earliest time at which to react to the key's removal. It prevents a busy loop if another
     /// client keeps removing the key.
     next_reaction: Instant,
-    /// Whether load balancers may list this instance, because a write of the key was attempted
-    /// since the last withdrawal.
+    /// Whether load balancers may know of this instance. Any attempt to write the key sets this
+    /// flag, and a withdrawal clears it.
     may_be_listed: bool,
     /// Whether the current cluster outage has already been reported, so that it is logged only
     /// once.
@@ -200,9 +199,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // The watch has ended, and restarting it needs a fresh index. Stop letting the daemon
-            // renew the key in its batches, so that the next renewal reads the key and gets that
-            // index.
+            // The watch has ended, and restarting it needs a fresh index. Switch from the daemon's
+            // batched renewals to a direct renewal, which reads the key and gets that index.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -213,8 +211,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         pending().await
     }
 
-    /// Publishes and logs that the announcer has reached the state `goal`. If the key still exists
-    /// after a withdrawal, `left` gives the reason.
+    /// Updates the announcer's status to `goal`, and logs the transition. If a withdrawal did not
+    /// remove the key, `left` is the message that explains why.
     fn report_goal(&mut self, goal: Goal<'_>, left: Option<String>) {
         let status = self.parts.status;
         let key = self.parts.entry.key;
@@ -325,8 +323,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // Drop the watch, so that a new one is started. The key may have been lost in a restore
-            // from backup, and the watch's index would then be invalid.
+            // Restart the watch for the key's removal. If the key vanished because the cluster was
+            // restored from a backup, the old watch's index is invalid.
             self.removal = None;
             self.check_drain(keyspace).await?;
             // Check again whether a hook has suspended the service's announcement. A hook may have
@@ -343,8 +341,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             self.claim.make();
             self.sharing.begin(client, keyspace.own_index());
         } else if keyspace.sighting().is_restored_since(&self.sighting) {
-            // Restart the watch now. A watch that predates a restore from backup fails, and would
-            // otherwise be replaced only at the next renewal.
+            // The cluster was restored from a backup, which breaks the watch for the key's removal.
+            // Restart that watch now, instead of waiting for the next TTL renewal.
             self.removal = None;
         }
 
@@ -405,7 +403,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         let left = self.claim.describe_left(self.parts.entry.key, found);
         if std::mem::take(&mut self.may_be_listed) {
             if matches!(found, Found::Shared(_)) {
-                // Do not wait for load balancers, because another announcer keeps the key and they see no change.
+                // Another announcer keeps the key alive, so load balancers see no change. Do not
+                // wait for them.
                 self.parts.settling.end();
             } else {
                 self.parts

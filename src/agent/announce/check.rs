@@ -25,7 +25,7 @@ pub(crate) struct Check<'a> {
     pub(crate) timeout: Duration,
 }
 
-/// A process group, which is killed when this is dropped.
+/// A guard that kills a process group on drop.
 struct Group(Pid);
 
 impl Drop for Group {
@@ -35,7 +35,8 @@ impl Drop for Group {
 }
 
 impl Check<'_> {
-    /// Runs the check. Its process group is killed when it ends or is cancelled.
+    /// Runs the health check. Kills the check's process group when the command exits or the future
+    /// is dropped.
     pub(super) async fn run(&self) -> Result<(), Reason> {
         let mut child = use_own_api(&mut Command::new("/bin/sh"))
             .args(["-c", self.command])

@@ -1,14 +1,15 @@
-//! Decides whether to write, renew or remove a key, which two announcers may share during an overlapping restart.
+//! Decides whether an announcer should write, renew or remove its key.
 //!
-//! The key belongs to the announcer that wrote it last. The other one neither renews nor removes it.
+//! During a restart, the old and the new announcer may briefly run at once with the same key. The
+//! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
-/// The smallest assumed jump of the v2 index or the v3 revision when a backup is restored. A
-/// restore derives both numbers from the clock. This value is one second's worth of revisions, and
-/// the index jumps further.
+/// The minimum amount by which restoring a backup is assumed to advance the v2 index or v3
+/// revision. A restore derives both from the clock, and this value corresponds to one second of
+/// revisions.
 ///
-/// After a restore, a key whose index is this far behind the store's is assumed to come from the
-/// backup. In a busy cluster, a running announcer's key can be mistaken for one from the backup.
-/// The announcer then loses its key and rewrites it at once.
+/// After a restore, a key that was written at least this far behind the current index is assumed to
+/// come from the backup. In a busy cluster, this can misjudge a running announcer's key. That
+/// announcer then writes its key again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.
@@ -21,7 +22,8 @@ pub(crate) enum Found {
     Own,
     /// Another announcer wrote the same value. Holds the key's remaining TTL in seconds.
     Shared(u64),
-    /// The key has the expected value but no owner, because it has no TTL or was restored from a backup.
+    /// The key has the expected value, but no announcer owns it: either the key has no TTL, or it
+    /// was restored from a backup.
     Orphaned,
 }
 
@@ -30,7 +32,8 @@ pub(crate) enum Found {
 pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
-    /// The index at which another announcer wrote the key, if the last read returned [`Found::Shared`].
+    /// The index of the key's last write. Set only if the last read found that another announcer
+    /// had written the same value.
     pub(super) shared_write: Option<u64>,
 }
 
@@ -39,15 +42,15 @@ impl StorePosition {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether a backup restored since `earlier` has brought back an old version of the
-    /// key. Such a version looks like another announcer's write, but has no owner.
+    /// Returns whether the key's current version comes from a backup that was restored after
+    /// `earlier`. Such a version looks like another announcer's write, but nobody renews it.
     ///
-    /// Returns false for a write that `earlier` already saw, or that was made after the restore,
-    /// because the announcer that made it may still be running.
+    /// Returns false if the version was already present at `earlier`, or was written after the
+    /// restore. In both cases, its announcer may still be running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // A restore makes the index jump ahead, so treat a write far behind the current index as
-        // coming from the backup. `earlier.index` cannot serve as the threshold, because it may
-        // come from an empty cluster.
+        // A restore makes the index jump ahead, so assume that a write far below the current index
+        // came from the backup. Do not compare the write with `earlier.index`: that index may have
+        // been read from an empty cluster that ran before the restore.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
@@ -67,7 +70,8 @@ pub(crate) enum Action {
 pub(crate) struct Claim {
     /// Whether the key was written since the service became healthy.
     is_made: bool,
-    /// The highest TTL seen on another announcer's write, in seconds.
+    /// The highest remaining TTL seen on the key while another announcer owned it, in seconds. It
+    /// is an estimate of that announcer's full TTL.
     shared_ttl: u64,
 }
 
@@ -114,7 +118,8 @@ impl Claim {
         }
     }
 
-    /// Returns a message that explains why the key still exists after a withdrawal, or `None` if the key is gone.
+    /// Returns a message that explains why this announcer has left the key in place while
+    /// withdrawing its service. Returns `None` unless someone else has written the key.
     pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {

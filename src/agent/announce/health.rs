@@ -50,12 +50,14 @@ pub(crate) struct CheckIntervals {
     pub(crate) withdrawn: Duration,
 }
 
-/// A service's health, and the count of consecutive check results that could change it.
+/// A tracker that changes a service's health only after enough consecutive checks have passed or
+/// failed.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     thresholds: Thresholds,
     health: Health,
-    /// The number of consecutive failed checks if the service is passing, or of consecutive successful checks otherwise.
+    /// The number of consecutive check results that contradict `health`: failures while the service
+    /// is passing, and successes while it is not.
     streak: u64,
     has_passed: bool,
 }
@@ -74,7 +76,8 @@ impl Tracker {
         &self.health
     }
 
-    /// Records the result of a check. Returns a log line such as "failure 1 of 3" while a threshold is not yet reached.
+    /// Records the result of a health check. If more consecutive results are needed to change the
+    /// service's health, returns a log line such as "failure 1 of 3".
     pub(crate) fn record(&mut self, result: Result<(), Reason>) -> Option<String> {
         let Thresholds {
             failures,

@@ -13,7 +13,7 @@ use crate::client::{Client, v3};
 /// The upper limit on the timeout of one request to the cluster.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The key to announce.
+/// The key that an announcer writes, with its value and timing settings.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) api: Api,
@@ -63,29 +63,30 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Writes the key, and so becomes its owner.
     async fn write(&mut self) -> Result<(), AnnounceFailure>;
 
-    /// Renews the TTL of the key that this announcer wrote. Returns false if that version of the
-    /// key no longer exists.
+    /// Renews the key's TTL. Returns false if the key as this announcer wrote it no longer exists.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Returns the key's index or revision after this announcer's last write or renewal. The local
-    /// daemon needs it to renew the key in a batch. Returns `None` if the key cannot be renewed
-    /// that way.
+    /// Returns the key's index or revision after this announcer's last write or renewal. Batched
+    /// renewals through the local daemon are conditional on this value. Returns `None` if the key
+    /// cannot be renewed in a batch.
     fn own_index(&self) -> Option<u64>;
 
     /// Removes the key if it is unchanged since the last read. Returns false if it has changed.
     async fn remove(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Discards this announcer's ownership of the key after a withdrawal, and revokes any lease.
+    /// Forgets that this announcer owns the key, and revokes the key's lease if it has one. Called
+    /// after the service is withdrawn.
     async fn release(&mut self);
 
-    /// Watches the key from the last read or write on. The future yields true on removal, and false if the watch fails.
+    /// Watches for a removal of the key after this announcer's last read or write. The future
+    /// yields true when the key is removed, and false if the watch fails.
     fn removal(&self) -> impl Future<Output = bool> + 'a;
 
     /// Returns the cluster id and store index seen at the last read or write of the key.
     fn sighting(&self) -> StorePosition;
 
-    /// Returns the index or revision of the key's last write or removal. If it was learned from a
-    /// read, it may be higher than the true value.
+    /// Returns the index or revision at which the key was last written or removed. This is only an
+    /// upper bound if the announcer learned of the change by reading the key.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

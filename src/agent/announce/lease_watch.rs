@@ -14,8 +14,8 @@ use super::keyspace::Entry;
 use super::withhold::{Lease, list_leases};
 use crate::fleet::rollout::matches_service_name;
 
-/// The polling interval for the files with which hooks keep services unannounced. Used only if
-/// inotify is not available.
+/// The polling interval for lease files, which a hook writes to keep a service unannounced. Polling
+/// is used only if inotify is not available.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A watch on the lease files that affect one service. A hook writes such a file to keep the
@@ -57,8 +57,8 @@ impl<'a> LeaseWatch<'a> {
             .is_some_and(|directory| !list_leases(directory).is_empty())
     }
 
-    /// Waits until the hook that keeps the service unannounced differs from `known`, where `None`
-    /// means no hook.
+    /// Waits until a hook starts or stops keeping the service unannounced. `known` names the hook
+    /// that the caller last saw doing so, if any.
     pub(super) async fn wait_for_change(&self, is_announced: bool, known: Option<&str>) {
         let Some(directory) = &self.directory else {
             return pending().await;

@@ -4,15 +4,18 @@
 //! - `check` runs the health check.
 //! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
 //! - `sharing` renews the key in one batch with the host's other keys.
-//! - `settling` waits until the followers (hooks that read the key) have applied each change.
+//! - `settling` waits until the hooks that read the key have applied each change.
 //! - `status` reports the announcer's state.
-//! - [`withhold`] lets hooks withdraw a service temporarily, and `lease_watch` observes their
-//!   leases.
+//! - [`withhold`] lets a hook withdraw a service temporarily, by writing a lease file.
+//! - `lease_watch` watches those lease files.
 //! - `stop` asks systemd why the process is being stopped.
 //!
-//! The other modules do no I/O: [`settings`] lists the options, `output` keeps the last line of a
-//! check, [`health`] turns check results into the service's health, and `claim` decides whether to
-//! write, renew or remove the key.
+//! These modules do no I/O:
+//!
+//! - [`settings`] lists the options.
+//! - `output` keeps the last line that a check printed.
+//! - [`health`] turns check results into the service's health.
+//! - `claim` decides whether to write, renew or remove the key.
 
 mod announcer;
 mod check;
@@ -61,8 +64,9 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// The timeout for removing the key on shutdown. After the timeout, the key is left to expire.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The extra time to wait for an unreachable cluster when the announcer is stopped during a rollout turn. Giving up would
-/// restart the service while load balancers still use it.
+/// The extra time allowed for removing the key if the announcer is stopped during a rollout turn
+/// while the cluster is unreachable. Without this wait, the service would restart while load
+/// balancers still use it.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A service to announce: the key to write, and the health check that must pass.
@@ -150,7 +154,8 @@ impl<'a> Service<'a> {
                 () = self.monitor(&input, parts.status) => {}
             }
 
-            // Report the cause before the key is removed, so that the leader does not take a requested stop for a failure.
+            // Report why the announcer is stopping before removing the key, so that the leader does
+            // not mistake a requested stop for a failure.
             let trigger = StopTrigger::find(self.unit).await;
             parts
                 .status
@@ -231,7 +236,8 @@ impl<'a> Service<'a> {
 struct StopLimits {
     /// The extra time allowed for removing the key during a cluster outage, in addition to [`STOP_TIMEOUT`].
     outage: Duration,
-    /// The maximum wait for the hooks that read the key to apply its removal, measured from the stop signal.
+    /// The maximum time after the stop signal to wait for hooks, such as a load balancer's, to
+    /// apply the key's removal.
     followers: Duration,
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum Kind {
     Boolean,
     /// A duration in seconds, within the range `SECONDS`.
     Seconds,
-    /// A number in [`DELAYS`].
+    /// A delay in seconds, within the range [`DELAYS`].
     Delay,
     /// A count of health checks, within the range `CHECKS`.
     Checks,

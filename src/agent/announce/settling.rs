@@ -17,23 +17,24 @@ use crate::client::fleet::FleetError;
 use crate::fleet::report::{FollowerProgress, PendingFollower};
 use crate::host::stderr;
 
-/// The maximum wait, after the key is announced, for the hooks that watch it (such as a load
-/// balancer's) to apply the change.
+/// The maximum time to wait, after announcing a key, until the hooks that watch the key have
+/// applied it. These are typically the hooks of load balancers.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum time that a stopping announcer waits for the hooks that watch its key. The limit
-/// prevents a deadlock: systemd may queue such a hook's reload behind the announcer's stop job.
+/// The maximum time that a stopping announcer waits until the hooks that watch its key have applied
+/// the key's removal. Without a limit this could deadlock: a hook may run `systemctl reload`, and
+/// systemd may queue that job behind the announcer's stop job.
 pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The extra wait after the load balancers' hooks have applied a change, because a reload command
-/// may return before the backends are switched. The wait never exceeds the stop delay.
+/// The extra wait after the load balancers' hooks have applied a change. It is needed because a
+/// reload command may return before the backends are switched. It is capped at the `stop-delay`
+/// setting.
 const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
 /// The timeout for asking a member which hooks have not yet applied a change of the announced key.
 /// A healthy member responds within a second.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The delay after a request that failed.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The direction of a key change: the service was announced or withdrawn.
@@ -46,25 +47,27 @@ pub(super) enum Transition {
 #[derive(Clone, Copy)]
 struct UnsettledChange {
     transition: Transition,
-    /// The index or revision of the change. The hooks that watch the key must apply the keys up to
-    /// this point.
+    /// The index or revision at which the announced key changed. The announcer waits for the hooks
+    /// that watch the key to reach it.
     index: u64,
     made_at: Instant,
 }
 
-/// A tracker of whether load balancers have applied the last change of the key.
+/// The state for waiting until load balancers have applied the latest write or removal of the
+/// announced key.
 pub(super) struct Settling<'a> {
     client: &'a Client,
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The start of the timeout for load balancers' hooks ([`FOLLOWER_STOP_TIMEOUT`]). It is reset
-    /// when the announced key changes, and at each sign of an outage.
+    /// The time from which [`FOLLOWER_STOP_TIMEOUT`] is measured while waiting for load balancers.
+    /// It is reset when the announced key changes, and whenever the cluster cannot report the load
+    /// balancers' progress.
     follower_wait_started: Cell<Instant>,
     /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
     /// Only the `stop-delay` is then left to wait for.
     is_confirmed: Cell<bool>,
-    /// Whether every follower that has yet to apply the change is failing.
+    /// Whether the announcer is waiting only for failing hooks to apply the change of its key.
     is_stuck: watch::Sender<bool>,
 }
 
@@ -116,7 +119,9 @@ impl<'a> Settling<'a> {
         loop {
             let change = *changes.borrow_and_update();
             tokio::select! {
-                // Poll for a newer change first, so that completing an older change cannot mark the newer change as settled.
+                // Check for a new change first. If both branches are ready, `end` would otherwise
+                // mark the new change as applied by the load balancers, although only the old one
+                // is.
                 biased;
                 _ = changes.changed() => {}
                 () = self.settle(change) => self.end(),
@@ -233,11 +238,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Picks the follower (a hook that reads the key) to show in the "waiting for ..." status.
+/// Picks the follower (a hook that reads the announced key) to name in the "waiting for ..."
+/// status.
 ///
-/// Picks a failing follower only when there is nothing else to wait for. Drains, reboots and
-/// rollouts rely on this: if they may ignore failing followers, they continue as soon as the status
-/// names one.
+/// A failing follower is picked only when nothing else is pending. A drain, reboot or rollout that
+/// ignores failing followers can therefore proceed as soon as the status names a failing follower.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

@@ -14,8 +14,8 @@ use crate::client::renewal::RenewalResponse;
 use crate::client::{Client, clean_key};
 use crate::fleet::renewal::{Renewal, RenewalReceipt};
 
-/// The number of renewals to send directly if the server does not support batching. After that
-/// many, batching is tried again, in case the server was upgraded.
+/// The number of renewals that bypass the daemon's batch after a server reports that it does not
+/// support batching. Batching is then tried again, in case the server was upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
 /// An announcer's state for renewing its key through the local daemon, which batches the renewals
@@ -80,8 +80,8 @@ impl SharedRenewal {
                 self.renewals_to_skip = UNSUPPORTED_RENEWALS;
                 Ok(None)
             }
-            // Let the announcer renew the key itself. Unlike the daemon's batch, its own requests
-            // reveal the cause of the failure and try the other members.
+            // Fall back to renewing the key directly instead of through the daemon's batch. A
+            // direct request reports why it failed, and can try other members.
             Ok(RenewalResponse::Renewed(_) | RenewalResponse::Refused) | Err(_) => Ok(None),
         }
     }

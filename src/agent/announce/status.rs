@@ -18,7 +18,8 @@ pub(super) struct AnnouncerStatus<'a> {
 }
 
 impl<'a> AnnouncerStatus<'a> {
-    /// Creates the status of a starting announcer. A key below `/services/NAME` is listed as NAME.
+    /// Creates the status of a starting announcer. If its key is below `/services/NAME`, the status
+    /// shows the service as `NAME`.
     pub(super) fn new(publisher: &'a Publisher, entry: Entry<'_>, facts: AnnouncerFacts) -> Self {
         let below = entry
             .key
@@ -112,8 +113,9 @@ impl<'a> AnnouncerStatus<'a> {
     fn update(&self, change: impl FnOnce(&mut Item)) {
         change(&mut self.item.borrow_mut());
 
-        // While the cluster is unreachable, do not report the service as waiting for load balancers
-        // to pick it up. A reboot would wait indefinitely for that state to end.
+        // Clear `is_settling` (waiting for load balancers to add the service) while the cluster is
+        // unreachable. A reboot waits for that flag to clear, and would be blocked for the whole
+        // outage.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
         self.publisher.set(Items {

@@ -1,8 +1,9 @@
-//! The reason for an announcer's stop, according to systemd.
+//! Asks systemd why an announcer is being stopped: because its service is being stopped on request,
+//! or because the service has exited.
 //!
-//! `BindsTo=` gives the announcer the same stop job whether its service was stopped or has crashed. The service's
-//! state tells the two cases apart. systemd stops the announcer first, so the service is still active during a
-//! requested stop. After a crash or an exit, the service is already inactive.
+//! The announcer's unit has `BindsTo=` on the service, and gets the same stop job in both cases.
+//! The service's state tells them apart. In a requested stop, systemd stops the announcer first, so
+//! the service is still active. After a crash or an exit, the service is already inactive.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -76,8 +77,8 @@ async fn classify(
         _ => return None,
     };
 
-    // Check the service's dependencies too. If a database crashes, systemd stops the services that are bound to it, which
-    // would otherwise look like a requested stop.
+    // Check the service's dependencies too. If a dependency crashes, systemd stops the services
+    // that are bound to it. Without this check, that would look like a requested stop.
     let mut unvisited = Vec::from_iter(service.into_iter().chain([announcer]).map(String::from));
     let mut visited = BTreeSet::new();
     while let Some(name) = unvisited.pop() {

@@ -29,7 +29,8 @@ pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,
     written: Written,
-    /// Whether the server that accepted the write supports `refresh`. On etcd 0.4, a refresh would erase the value.
+    /// Whether the server that stored the key supports TTL refreshes. etcd 0.4 does not, and would
+    /// erase the value.
     can_refresh: bool,
     /// The `modifiedIndex` of the key when it was last read or written; none if the user may not read it.
     modified_index: Option<u64>,
@@ -70,7 +71,8 @@ impl Key<'_> {
         Ok(node)
     }
 
-    /// Returns the `prevValue` condition, which protects a key that another process has taken over.
+    /// Returns the `prevValue` condition for this announcer's requests. It makes a request fail if
+    /// another process has written a different value to the key.
     ///
     /// Returns `None` for an empty value, because the API rejects an empty `prevValue`.
     fn condition(&self) -> Option<String> {

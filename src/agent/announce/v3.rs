@@ -23,8 +23,8 @@ pub(super) struct Key<'a> {
     key: Bytes,
     /// The id of the lease that this announcer attaches to the key, once one is granted.
     lease: Option<i64>,
-    /// The key's `mod_revision` at the last read or write. A removal succeeds only if it still
-    /// matches.
+    /// The key's `mod_revision` when this announcer last read or wrote it. The announcer deletes
+    /// the key only if this revision is unchanged.
     mod_revision: i64,
     /// The revision of the store at the last read or write.
     revision: i64,
@@ -94,7 +94,8 @@ impl<'a> Keyspace<'a> for Key<'a> {
                 let left = self
                     .call(&LeaseTimeToLiveRequest { id, keys: false })
                     .await?;
-                // Add one, because the server rounds the TTL down and reports -1 for an expired lease.
+                // Add one to round the TTL up, because the server rounds it down. This also turns
+                // the -1 of an expired lease into 0.
                 Found::Shared(left.ttl.saturating_add(1).try_into().unwrap_or(0))
             }
         })

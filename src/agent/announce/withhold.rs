@@ -20,16 +20,16 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The lease directory when the daemon runs as the packaged systemd service. Leases cannot be
-/// stored next to the daemon's socket, because that directory belongs to the `etcd` user and is
-/// removed when the daemon stops.
+/// The directory of the lease files with which hooks keep services withdrawn, when the daemon runs
+/// as the packaged systemd service. The directory of the daemon's socket is unsuitable there: it
+/// belongs to the `etcd` user, and is removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
 const FORMAT: u32 = 1;
 
-/// The lifetime of a lease that is not renewed. It exceeds the hook units' `RestartSec`, so a lease survives a hook's
-/// restart.
+/// The time after which a lease file expires unless its hook renews it. It exceeds the hook units'
+/// `RestartSec`, so that services stay withdrawn while the hook restarts.
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -39,7 +39,8 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Selection {
     /// The announced keys that must be withdrawn now. A v3 key is written as `v3:KEY`.
     pub(crate) keys: Vec<String>,
-    /// The names of services that must not be announced during the lease. A service that is already announced keeps its key.
+    /// The names of services that must not be newly announced while the lease file is valid. A
+    /// service that is already announced stays announced.
     pub(crate) names: Vec<String>,
 }
 
@@ -71,8 +72,9 @@ impl Withholding {
     /// Writes a lease file that keeps the selected services from being announced. Replaces any
     /// earlier lease of this hook.
     ///
-    /// A lease with an empty selection still tells announcers that a change is in progress. An
-    /// announcer that is stopped during the change then waits longer for an unreachable cluster.
+    /// Even with an empty `selection`, the file tells announcers that a change is in progress. If
+    /// an announcer is then stopped during a cluster outage, it waits longer for the cluster to
+    /// return before it exits.
     ///
     /// # Errors
     ///
@@ -131,7 +133,8 @@ impl Drop for Withholding {
     }
 }
 
-/// Removes any lease file left behind by an earlier process of `hook`.
+/// Lets the services of `hook` be announced again, by removing any lease file that an earlier
+/// process of the hook left behind.
 pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
@@ -275,7 +278,8 @@ fn is_protected_directory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir() && is_protected(&found))
 }
 
-/// Returns whether only root and this process's user can write a file. Both are trusted, as they could kill this process.
+/// Returns whether the file is writable only by root or by this process's user. Trusting these
+/// users adds no risk, because they could already kill this process.
 fn is_protected(file: &fs::Metadata) -> bool {
     let has_trusted_owner = file.uid() == 0 || file.uid() == geteuid().as_raw();
     has_trusted_owner && file.mode() & 0o022 == 0

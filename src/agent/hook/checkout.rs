@@ -38,7 +38,7 @@ pub(crate) enum CheckoutError {
     /// The hook file at this path is invalid.
     #[error("{}", format_problems(.0, .1))]
     Invalid(String, Vec<Problem>),
-    /// The hook definition in this key is invalid.
+    /// A hook that is stored in a key is invalid. Holds the key's name and the error.
     #[error("{0}: {1}")]
     InvalidKey(String, KeyHookError),
     #[error("cannot write {0}: {1}")]

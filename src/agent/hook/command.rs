@@ -40,7 +40,8 @@ const CODE_SIGNALLED: i32 = 128;
 /// Variables of systemd's notification protocol; a command does not inherit them.
 const NOT_INHERITED: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC"];
 
-/// The credentials of this process; a command that runs as another user does not inherit them.
+/// The environment variables that hold or point to this process's credentials. A command that runs
+/// as another user does not inherit them.
 const CREDENTIALS: [&str; 10] = [
     "ETCDCTL_USER",
     "ETCDCTL_PASSWORD",
@@ -57,9 +58,8 @@ const CREDENTIALS: [&str; 10] = [
 /// The command that a hook or `exec-watch` runs, with its environment, user and timeout.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommandSpec {
-    /// The command and its arguments; never empty.
+    /// The program and its arguments. Empty for a state hook that has no `command`.
     pub(crate) words: Vec<OsString>,
-    /// Additional environment variables.
     pub(crate) environment: Vec<(String, String)>,
     /// The user that runs the command; `None` for the user of this process.
     pub(crate) user: Option<User>,
@@ -69,7 +69,7 @@ pub(crate) struct CommandSpec {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// The environment and stdin of one run.
+/// The environment and stdin for one run of a hook's command.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Input {
     /// Default environment variables, which [`CommandSpec::environment`] may override.

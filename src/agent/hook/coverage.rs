@@ -16,8 +16,8 @@ pub(crate) enum Coverage {
     /// Only the descendants of the watched v3 key are readable. This is the usual case, which
     /// results from a permission for the prefix `key/`.
     Prefix,
-    /// Only the descendants of the watched v3 key are listed. The key itself is readable too, but
-    /// not in the same range request.
+    /// The watched v3 key and its descendants are readable, but the permissions do not allow one
+    /// range request for both. Only the descendants are listed.
     Below,
     /// Only the watched v3 key is readable, without its descendants.
     Own,
@@ -26,8 +26,8 @@ pub(crate) enum Coverage {
 }
 
 impl Coverage {
-    /// Returns whether to warn about unreadable keys. `Prefix` needs no warning, because it is the
-    /// usual v3 permission.
+    /// Returns whether to warn that the hook cannot read all of its keys. Returns false for
+    /// `Prefix`, because v3 permissions normally cover `key/` but not `key` itself.
     pub(super) fn is_partial(self) -> bool {
         !matches!(self, Self::Whole | Self::Prefix)
     }
@@ -61,7 +61,8 @@ impl Coverage {
         ))
     }
 
-    /// Returns the keys in `missing` that may still exist, because permissions hide them from the listing.
+    /// Filters `missing`, the keys absent from a listing, down to those that the user may not read.
+    /// These keys may still exist.
     ///
     /// # Errors
     ///

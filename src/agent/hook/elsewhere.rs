@@ -11,10 +11,11 @@ use super::v3;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::{Client, Error, Get};
 
-/// The timeout for checking whether one candidate path has keys.
+/// The timeout for one lookup of the hook's keys under the other API or another spelling.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a warning if `subject` has no keys, but keys exist under the other API or with a different leading slash.
+/// Returns a warning if `subject` has no keys, but matching keys exist in the other keyspace (v2 or
+/// v3), or with the leading slash added or removed.
 ///
 /// # Errors
 ///

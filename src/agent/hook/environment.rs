@@ -14,7 +14,8 @@ const VARIABLE_BYTES_MAX: usize = (128 << 10) - 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Variables {
     pub(super) set: Vec<(&'static str, String)>,
-    /// The variables that cannot be set, each with the reason. The command must not inherit them either.
+    /// The variables that cannot be set for this change, as (name, reason). They are unset, so that
+    /// the command does not inherit a value from this process.
     pub(super) left_out: Vec<(&'static str, &'static str)>,
 }
 
@@ -65,7 +66,8 @@ pub(super) fn hook_variables(name: &str, client: &Client) -> Vec<(&'static str, 
         !member.is_socket() || client.is_local() || Path::new(&member.host).exists()
     });
 
-    // List sockets last, because scripts expect the first URL to be HTTP. etcdctl prefers a socket at any position.
+    // List Unix sockets last, because scripts expect the first URL to be HTTP. etcdctl still
+    // prefers a socket, wherever it is in the list.
     members.sort_by_key(Address::is_socket);
     let members: Vec<String> = members.iter().map(Address::url).collect();
     vec![

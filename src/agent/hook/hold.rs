@@ -14,7 +14,6 @@ use crate::host::atomic_file;
 /// The extension of the file in which `etcdctl hook accept` records the accepted cluster's ID.
 pub(super) const ACCEPT: &str = "accept";
 
-/// The reason why `hook accept` has failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AcceptError {
     #[error("cannot use {0}: {1} (run this as the user of the hooks, on their host)")]
@@ -31,8 +30,9 @@ impl Hold {
     }
 }
 
-/// Records in the hook's status whether it is paused because a replacement cluster lacks its keys,
-/// and logs any change. `state` is the path of the hook's state file.
+/// Records `hold` in the hook's status, and logs it if it has changed. A hook is on hold when the
+/// cluster was replaced by one that lacks the hook's keys. `state` is the path of the hook's state
+/// file.
 pub(super) fn report(
     hold: Option<&Hold>,
     name: &str,
@@ -41,8 +41,8 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // Clear the index. A hold means that the cluster was replaced, so the index refers to the
-        // previous cluster.
+        // A hook is put on hold when its cluster was replaced. Clear its reported index, which
+        // belongs to the previous cluster.
         if hold.is_some() {
             status.index = None;
         }
@@ -50,8 +50,8 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // Remove the marker file with which the operator accepted the new cluster. Ignore errors,
-        // because a leftover marker applies to no other cluster.
+        // Remove the marker file that `hook accept` wrote. Ignore errors: the marker names one
+        // cluster, so a leftover marker cannot approve a different cluster later.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");

@@ -90,7 +90,7 @@ async fn read_node(
     Ok(found)
 }
 
-/// Returns the store's index and the existing v2 keys as `set` changes, oldest first.
+/// Returns the store's index, and a synthetic `set` event for each existing v2 key, oldest first.
 /// Retries a few times while the index is below `at_least`.
 ///
 /// # Errors

@@ -23,9 +23,9 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
         let metadata = file.metadata().map_err(TryLockError::Error)?;
         let locked = file.try_lock();
 
-        // Replace a lock file that other users can open, as releases up to 0.3.0 created. `chmod`
-        // is not enough, because it does not affect descriptors that are already open. Replace the
-        // file only once, because some file systems ignore modes.
+        // Replace the lock file if other users can open it, as they could in releases up to 0.3.0.
+        // `chmod` is not enough, because it does not affect descriptors that are already open.
+        // Replace the file only once, to avoid an endless loop on a file system that ignores modes.
         let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
         let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
 
@@ -46,8 +46,11 @@ fn has_file_at(path: &Path, file: &Metadata) -> bool {
     fs::metadata(path).is_ok_and(|found| found.dev() == file.dev() && found.ino() == file.ino())
 }
 
-/// Returns whether the lock is held by a process that only has read access, and so is not another hook process.
-/// This is the case if some process has the file open read-only, and only the caller has it open for writing.
+/// Returns whether the lock's holder opened the file read-only, and so cannot be another hook
+/// process.
+///
+/// This is inferred from `/proc`: some process has the file open read-only, and only the caller has
+/// it open for writing.
 fn is_held_by_reader(file: &Metadata) -> bool {
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let processes = list(Path::new("/proc")).filter(|entry| !entry.path().is_symlink());

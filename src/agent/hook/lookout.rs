@@ -22,13 +22,13 @@ use super::subject::Subject;
 use crate::client::Client;
 use crate::util::backoff::Backoff;
 
-/// The initial delay between searches for keys in the wrong keyspace or with the wrong leading
-/// slash. The searches run while a hook finds no keys.
+/// The initial interval at which a hook that finds no keys checks for a misconfigured `key`: the
+/// wrong keyspace, or a missing or extra leading slash.
 const SEARCH_AFTER: Duration = Duration::from_secs(1);
 const SEARCH_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// A monitor that warns when a hook misses keys, for example because they are unreadable or in the
-/// other keyspace. Dropping the monitor aborts its background task.
+/// A monitor that warns about keys that a hook cannot see, for example because it lacks permission
+/// or watches the wrong keyspace (v2 or v3). Dropping the monitor aborts its background task.
 pub(super) struct Lookout {
     reporter: Reporter,
     is_empty: watch::Sender<bool>,
@@ -45,9 +45,9 @@ struct Reporter {
 }
 
 impl Lookout {
-    /// Clears the hook's previous warnings. Then starts a background search for keys that the hook
-    /// misses because they are in the other keyspace, or differ by a leading slash. Must be called
-    /// in a `LocalSet`.
+    /// Starts a background check for a misconfigured `key`: it warns if matching keys exist in the
+    /// other keyspace (v2 or v3), or differ only by a leading slash. Clears earlier warnings first.
+    /// Must be called in a `LocalSet`.
     pub(super) fn start(
         name: Option<&str>,
         subjects: Vec<Subject>,
@@ -77,8 +77,9 @@ impl Lookout {
         }
     }
 
-    /// Records whether the hook appears to have no keys. While it has none, a background task looks
-    /// for them in the other keyspace and with a different leading slash.
+    /// Records whether the hook currently finds no keys. While it finds none, a background task
+    /// checks whether the keys exist in the other keyspace (v2 or v3), or with the leading slash
+    /// added or removed.
     pub(super) fn set_empty(&self, is_empty: bool) {
         self.is_empty
             .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
@@ -135,8 +136,9 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Pause before searching for misplaced keys again. A search starts whenever the watched
-            // directory becomes empty, which happens very often in a work queue.
+            // Rate-limit the search for keys that were written to the wrong place, such as the
+            // other keyspace. A search starts whenever the watched directory becomes empty, which
+            // is frequent if the directory is a work queue.
             sleep(SEARCH_AFTER).await;
         }
     }

@@ -1,17 +1,37 @@
-//! Commands that run when keys change: the implementation of `etcdctl exec-watch` and `etcdctl hook`.
+//! Runs commands when keys change. `run_hooks` implements `etcdctl hook run`, and `run_watch`
+//! implements `etcdctl exec-watch`.
 //!
-//! The entry points are `run_hooks`, for a directory of hooks, and `run_watch`, for `exec-watch`. An *event hook* (`event`)
-//! runs its command for each change. A *state hook* (`reconcile`) keeps files or a service in sync with the current keys.
+//! Running hooks:
 //!
-//! - Definitions: `schema` parses hooks, `set` loads them from files, and `source` loads them from keys.
-//! - Execution: `service` starts one `task` per hook, `command` runs a command with the variables from `environment`, and
-//!   `shutdown` handles signals.
-//! - Keys: `subject` names the watched keys, `watch` follows them, and `v3` presents v3 keys as v2-style paths.
-//! - Safeguards: `coverage` tracks which keys the user may read, `elsewhere` finds misplaced keys, and `lookout` warns about
-//!   both. `hold` keeps a hook from following a new cluster that lacks its keys.
-//! - Reporting: `status` describes what each hook is doing, and `notify` publishes it.
+//! - `event` runs an event hook, whose command runs for each change.
+//! - `reconcile` runs a state hook, which keeps files or a service in sync with the current keys.
+//! - `service` starts one `task` per hook.
+//! - `command` runs a command, with the variables from `environment`.
+//! - `shutdown` handles signals.
 //!
-//! This module never prints directly. Log messages go through a `PrintLine` that the caller provides.
+//! Loading hooks:
+//!
+//! - `schema` parses hook definitions.
+//! - `set` loads them from files.
+//! - `source` loads them from keys.
+//!
+//! Reading keys:
+//!
+//! - `subject` describes which keys a hook watches.
+//! - `watch` receives their changes.
+//! - `v3` presents v3 keys as v2-style paths.
+//! - `coverage` tracks which keys the user may read.
+//! - `hold` pauses a hook if the cluster was replaced by one that lacks the hook's keys.
+//!
+//! Reporting:
+//!
+//! - `status` describes what each hook is doing.
+//! - `notify` publishes that status.
+//! - `elsewhere` finds misplaced keys, such as keys in the wrong keyspace.
+//! - `lookout` warns about unreadable and misplaced keys.
+//!
+//! This module never prints directly. Log messages go through a `PrintLine` that the caller
+//! provides.
 
 mod checkout;
 mod command;

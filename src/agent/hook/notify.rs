@@ -26,7 +26,8 @@ pub(super) const EXEC_WATCH: &str = "";
 /// The reporter that publishes the status of this process's hooks to systemd, the status files and
 /// the local daemon.
 pub(super) struct Notify {
-    /// The watches that have not started.
+    /// The names of the hooks whose watches are still starting. systemd is sent `READY=1` once this
+    /// set becomes empty.
     missing: RefCell<BTreeSet<String>>,
     hooks: RefCell<Statuses>,
     /// The hooks whose status files are out of date.
@@ -37,7 +38,8 @@ pub(super) struct Notify {
     sent: RefCell<String>,
     /// The publisher that sends the hooks' status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
-    /// The signal to report early, for example when a service announcer is waiting for a hook's progress.
+    /// A wakeup that publishes the hooks' status ahead of the regular interval, for example when an
+    /// announcer is waiting for a hook.
     urgent_change: tokio::sync::Notify,
 }
 
@@ -147,7 +149,8 @@ impl Notify {
 
     /// Sends status changes to systemd, the status files and the daemon.
     pub(super) fn report(&self) {
-        // Remove newlines, which a quoted server error may contain: systemd would read a second line as another message.
+        // Replace newlines, because systemd would read a second line as a separate message. The
+        // status can contain newlines if it quotes a server error.
         let line = self.line().replace('\n', " ");
         if *self.sent.borrow() != line {
             send(&[NotifyState::Status(&line)]);
@@ -156,14 +159,16 @@ impl Notify {
         self.publish();
     }
 
-    /// Records that this process holds the lock of a hook, and takes the status file over from any other process.
+    /// Records that this process holds the lock of the hook `name`. If another process wrote the
+    /// hook's status file, overwrites that file.
     pub(super) fn record_lock(&self, name: &str) {
         self.update(name, |status| status.has_lock = true);
         let Some(directory) = &self.directory else {
             return;
         };
 
-        // Write the file now, because the hook may stop and release its lock before the next report.
+        // If the status file still names another process, overwrite it now. By the next periodic
+        // report, the hook may already have stopped and released its lock.
         let path = directory.join(format!("{name}{EXTENSION}"));
         let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {

@@ -1,16 +1,17 @@
-//! Raises the open-file limit of the hook process, while its commands keep the original limit.
+//! Raises the open-file limit of the hook process, but starts hook commands with the original
+//! limit.
 
 use std::fs;
 use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The number of file descriptors to keep free for spawning a command and for concurrent file
-/// writes. A command gets the original, lower open-file limit only if this process has that many
-/// descriptors free under it.
+/// The number of file descriptors that must stay available when this process lowers its open-file
+/// limit to spawn a command. They cover the spawn and concurrent file writes. If fewer would
+/// remain, the limit is not lowered.
 const SPARE: rlim_t = 256;
 
-/// The soft limit before it was raised.
+/// The soft limit on open files that this process started with. Set only if the limit was raised.
 static ORIGINAL: OnceLock<rlim_t> = OnceLock::new();
 
 /// Raises the soft limit on open files to the hard limit, and remembers the original for child processes.
@@ -23,12 +24,12 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` under the original open-file limit. A high limit harms some programs: `select`
-/// fails above 1024 descriptors, and closing every possible descriptor is slow.
+/// Calls `spawn` with the open-file limit lowered to its original value, so that the child inherits
+/// that value. A high limit harms programs that use `select`, or that close every possible
+/// descriptor.
 ///
-/// The child inherits the limit, so this process lowers its own limit during the call, provided
-/// that enough descriptors stay free. Calls cannot race, because all commands are spawned on one
-/// thread.
+/// The limit is not lowered if too few descriptors would stay free. Calls cannot race, because all
+/// commands are spawned on one thread.
 ///
 /// Setting the limit only in the child would need either `pre_exec`, which is unsafe, or a wrapper
 /// program, which would hide spawn errors.

@@ -31,7 +31,8 @@ pub(crate) struct Plan {
     /// The hook's name, for messages; none for `exec-watch`.
     pub(crate) name: Option<String>,
     pub(crate) subject: Subject,
-    /// The index after which to start watching, or `None` for the current index. The state file takes precedence.
+    /// The index after which to start watching, or `None` for the current index. Ignored if the
+    /// state file records where to resume.
     pub(crate) after: Option<u64>,
     /// Whether the command runs for existing keys at start.
     pub(crate) initial: bool,
@@ -61,7 +62,8 @@ pub(crate) enum PlanError {
     /// The hook's file is unreadable, unsafe or invalid.
     #[error("{0}")]
     File(HookError),
-    /// The configured user cannot be used. Holds the hook's name and the reason.
+    /// The hook's command cannot run as the configured `user`. Holds the hook's name and the
+    /// reason.
     #[error("{0}: error: {1}")]
     User(String, UserError),
 }
@@ -103,8 +105,10 @@ impl HookPlan {
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
     }
 
-    /// Returns the plan to start the hook with. After an edit of a hook that is defined in a key,
-    /// this plan inherits the rollout and rollback settings of the last definition that succeeded.
+    /// Returns the plan to start the hook with.
+    ///
+    /// If the hook is defined in a key and that definition was edited, the returned plan inherits
+    /// the rollout and rollback settings of the last definition that succeeded.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 

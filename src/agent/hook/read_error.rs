@@ -63,7 +63,8 @@ impl ReadError {
         }
     }
 
-    /// Returns the oldest index that the member still has, if the error names it.
+    /// Returns the oldest index or revision in the member's event history, if the error includes
+    /// it.
     pub(super) fn oldest_index(&self) -> Option<u64> {
         match self {
             Self::Client(error @ client::Error::Api(api)) if error.is_history_cleared() => {

@@ -78,7 +78,8 @@ pub(crate) async fn run_hooks(
     }
     add_key_hooks(&mut hooks, &key_hooks, &set, print);
 
-    // Use a placeholder name if there are no hooks yet, so that READY=1 is still sent.
+    // Register a placeholder name if there are no hooks yet. `Notify` sends `READY=1` to systemd
+    // when the last registered name has started, so it needs at least one.
     let is_empty = hooks.is_empty();
     let names = hooks
         .keys()
@@ -171,8 +172,9 @@ struct RunningHook {
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // A state hook defined in a key must finish its current change, including any rollback. It
-        // may stop sooner only if the next version writes all of the same files.
+        // If a state hook's definition is stored in a key, let the hook finish its current change,
+        // including any rollback. Stop it sooner only if `next` writes all of the same files, and
+        // so can take over.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()
@@ -200,8 +202,8 @@ struct Service {
     /// Whether the whole process exits when a hook ends with an error.
     is_single: bool,
     connection: Connection,
-    /// The connection for hooks defined in keys. It uses only endpoints that prove the server's
-    /// identity.
+    /// The connection for hooks that are defined in keys. It uses only endpoints at which the
+    /// server is authenticated.
     verified: Connection,
     key_hooks: KeyHooks,
     notify: Rc<Notify>,
@@ -267,7 +269,8 @@ impl Service {
         }
     }
 
-    /// Updates the status of the `hooks-from` source and of each hook defined in a key.
+    /// Updates the status of each hook that is defined in a key, and the `hooks-from` status, which
+    /// shows whether those definitions can be loaded.
     fn report_key_hooks(&mut self) {
         if self.set.names.is_some() {
             return;
@@ -303,8 +306,8 @@ impl Service {
         };
 
         if !self.running.contains_key(&name) && (is_local || source.is_some()) {
-            // Keep the progress from the last status file, because it lists the hook's keys. The cluster needs that list to
-            // know that this host has not applied changes to those keys.
+            // Keep `progress` from the last status file, because it lists the hook's watched keys.
+            // Without that list, the cluster could not tell which changes this host fails to apply.
             let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
             self.notify.update(&name, |status| {
                 status.directory = std::path::absolute(&self.set.directory).ok();
@@ -344,7 +347,8 @@ impl Service {
             status.source_obstacle = None;
             status.is_outdated = false;
 
-            // Set the progress now, so that the first report of a new definition already shows it as not yet applied.
+            // Reset the progress before the hook starts, so that no host report shows the new
+            // definition as already applied.
             if let HookPlan::State(plan) = &plan {
                 status.progress = Some(to_progress(plan));
             }
@@ -426,8 +430,9 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether `hook` must wait for a removed hook that is still stopping, because both
-    /// write the same file. This happens after a rename. Applies only to hooks defined in keys.
+    /// Returns whether `hook` shares an output file with a removed hook that is still stopping, as
+    /// happens when a hook is renamed. `hook` must then wait. Only hooks defined in keys are
+    /// considered.
     fn awaits_files(&self, hook: &Hook) -> bool {
         let mut busy = self
             .running

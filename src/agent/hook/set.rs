@@ -27,7 +27,6 @@ pub(crate) struct HookSet {
     pub(crate) state: PathBuf,
 }
 
-/// A hook that is ready to run.
 pub(crate) struct LoadedHook {
     pub(super) hook: Hook,
     pub(super) plan: HookPlan,

@@ -14,7 +14,6 @@ pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 /// The time that running commands have to finish at shutdown, if no timeout is configured.
 const GRACE: Duration = Duration::from_secs(30);
 
-/// The stage of the shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// No signal was received.
@@ -57,7 +56,8 @@ impl Shutdown {
 
             let grace = *grace_of_task.borrow();
             for (limit, next) in [(grace, Stage::Terminating), (KILL_AFTER, Stage::Killing)] {
-                // Ignore the result, because both another signal and the timeout escalate to the next stage.
+                // Advance to the next stage at the next signal or at the timeout, whichever comes
+                // first.
                 let _ = tokio::time::timeout(limit, either(&mut interrupt, &mut terminate)).await;
                 sender.send_replace(next);
             }
@@ -68,7 +68,7 @@ impl Shutdown {
         Ok(Self { grace, stage })
     }
 
-    /// Resolves when the first signal is received.
+    /// Waits for the first shutdown signal.
     pub(crate) async fn requested(&self) {
         let mut stage = self.stage.clone();
         let _ = stage.wait_for(|stage| *stage >= Stage::Stopping).await;

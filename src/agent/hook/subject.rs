@@ -18,7 +18,8 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// Returns this subject, followed by a subject with the same API and `recursive` setting for each key in `more`.
+    /// Returns `self`, followed by one copy of it for each key in `more`. The copies differ only in
+    /// their key.
     pub(crate) fn with_keys(&self, more: &[String]) -> Vec<Self> {
         let keys = [&self.key].into_iter().chain(more).cloned();
         keys.map(|key| Self { key, ..*self }).collect()

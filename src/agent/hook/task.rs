@@ -46,8 +46,7 @@ pub(super) struct HookTask {
     pub(super) connection: Connection,
     pub(super) stage: watch::Receiver<Stage>,
     pub(super) notify: Rc<Notify>,
-    /// The signal that wakes the background task which unregisters this host from obsolete
-    /// rollouts.
+    /// A wakeup for the background task that unregisters this host from obsolete rollouts.
     pub(super) leaving: Rc<tokio::sync::Notify>,
     pub(super) print: PrintLine,
 }
@@ -62,9 +61,10 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // An edited hook runs with its previous definition's rollout and rollback settings,
-                // and exits with 0 once it has succeeded. Loop to restart it with its own settings,
-                // and unregister the host from any obsolete rollout.
+                // The hook's definition was edited, and has now succeeded for the first time. That
+                // run still used the old rollout and rollback settings, so loop to restart with the
+                // new ones. Notifying `leaving` unregisters the host from any rollout that it no
+                // longer uses.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

@@ -176,7 +176,8 @@ pub(super) async fn has_keys(client: &Client, subject: &Subject) -> Result<bool,
     Ok(count(client, &below).await? > 0)
 }
 
-/// Converts a revision to the type of a v2 index.
+/// Converts a v3 revision to `u64`, the type that hooks use for both indices and revisions. A
+/// negative revision becomes 0.
 pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
@@ -184,8 +185,8 @@ pub(super) fn to_index(revision: i64) -> u64 {
 /// Returns the widest range that the user may read: the watched key with its descendants, only the
 /// descendants, or only the key.
 ///
-/// A single range from `/a` through its descendants also contains siblings such as `/a-b`.
-/// Permission for the prefix `/a/` covers neither `/a` nor those siblings.
+/// The first range needs more than permission for the prefix. For the key `/a`, it also spans `/a`
+/// itself and siblings such as `/a-b`, which sort before `/a/`.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
@@ -243,11 +244,12 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
     }
 }
 
-/// Polls until the user's readable range differs from `known`, then returns an error that ends the
-/// watch. Polling is needed because the server does not end a watch when a permission is granted.
+/// Polls which of the watched keys the user may read. Once the result differs from `known`, returns
+/// an error that ends the watch. Polling is needed because the server does not notify a watch of
+/// new permissions.
 ///
-/// If the user already has the usual access (`Whole` or `Prefix`), polling stops after the first
-/// check that finds no difference, and the future never completes.
+/// If `known` is `Whole` or `Prefix`, the user can already read all keys below the watched key. In
+/// that case, one unchanged result stops the polling, and the future never completes.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
@@ -268,7 +270,8 @@ async fn wait_for_permission_change(
     }
 }
 
-/// A v3 watch that first determines the widest key range that the user may read, and then follows it.
+/// A watch on a hook's v3 keys. Before it starts, it finds out which range of those keys the user
+/// may read.
 pub(super) enum RangeWatch {
     Starting(BoxFuture<'static, Result<Self, Error>>),
     Running(Box<RunningWatch>),
@@ -297,7 +300,8 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // Check for newly granted permissions here, because a resumed watch does not reread the keys.
+        // Once the watch is established, start checking whether the user may now read more keys. A
+        // resumed watch does not reread the keys, so it would not notice new permissions.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

@@ -40,7 +40,6 @@ pub(super) enum Changes {
 }
 
 impl Changes {
-    /// Returns the index of the last change.
     pub(super) fn last_index(&self) -> u64 {
         match self {
             Self::V2(change) => change.event.node.modified_index,
@@ -76,8 +75,9 @@ impl Watch {
         }
     }
 
-    /// Returns whether the watch covers a different key range than a listing with coverage `listed`.
-    /// This happens because a v3 watch keeps its range when the user gains a permission.
+    /// Returns whether this watch and a listing with the coverage `listed` cover different key
+    /// ranges. They can differ after the user gains a permission, because a running v3 watch keeps
+    /// its original range.
     pub(super) fn differs_from(&self, listed: Coverage) -> bool {
         matches!(self, Self::V3(RangeWatch::Running(running)) if running.coverage != listed)
     }

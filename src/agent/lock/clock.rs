@@ -1,10 +1,12 @@
-//! A clock that keeps running while the host is suspended, as a lock's TTL does. `Instant` and tokio's timers pause.
+//! A clock for lock deadlines. Unlike `Instant` and tokio's timers, it keeps running while the host
+//! is suspended, because the lock's TTL keeps running in the cluster.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The longest single sleep, which bounds the time to notice that the host has resumed from suspend.
+/// The maximum length of one sleep. Sleeping in short steps lets the process notice quickly that
+/// the host has resumed from suspend.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the time since boot, including any time for which the host was suspended.
@@ -12,7 +14,6 @@ pub(super) fn now() -> Duration {
     Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default()
 }
 
-/// Waits until [`now`] has reached `deadline`.
 pub(super) async fn sleep_until(deadline: Duration) {
     while let Some(left) = deadline.checked_sub(now()) {
         tokio::time::sleep(left.min(POLL_INTERVAL)).await;

@@ -27,12 +27,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// has killed the command itself.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 
-/// The time for a command to end after SIGTERM when its host is drained. The lock is renewed meanwhile.
+/// The time that the command gets to exit after a host drain has sent it SIGTERM. The lock stays
+/// held during this time.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(30);
 
-/// A watchdog script that kills the command's process group (`$1`) if `etcdctl` dies. The script
-/// detects the death as EOF on its stdin. Before a normal exit, `etcdctl` sends it a line, so that
-/// it kills nothing.
+/// A watchdog script that kills the command's process group (`$1`) if `etcdctl` dies, which it
+/// detects as EOF on stdin. On a normal exit, `etcdctl` first sends a line, and the script exits
+/// without killing anything.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
 /// The command that runs while the lock is held, with all processes in its process group.
@@ -53,11 +54,13 @@ pub(super) struct Holder {
 }
 
 impl Holder {
-    /// Runs a command until its process group is empty, and returns its exit code.
+    /// Runs a command, waits until every process in its process group has exited, and returns the
+    /// command's exit code.
     ///
     /// # Errors
     ///
-    /// The command cannot be started, or was terminated because the lock was lost or the host was drained.
+    /// The command cannot be started, or was terminated because the lock was lost or the host was
+    /// drained.
     pub(super) async fn run(
         words: &[OsString],
         node: &mut QueueNode<'_>,
@@ -81,8 +84,9 @@ impl Holder {
     }
 
     fn start(words: &[OsString], index: u64) -> Result<Self, LockError> {
-        // Adopt the command's orphaned processes in order to reap them. As zombies they would keep
-        // the process group alive, and a container may have no init process that reaps them.
+        // Become the parent of the command's orphaned descendants, so that this process can reap
+        // them. In a container without an init process, they would stay zombies and keep the
+        // process group alive.
         let _ = set_child_subreaper(true);
 
         let mut words = words.iter();
@@ -212,7 +216,8 @@ impl Holder {
 
         let had_terminal = self.terminal.is_some_and(|terminal| terminal.is_lent());
         if had_terminal && self.is_interrupted {
-            // Forward the SIGINT to our process group, because Ctrl-C reached only the command and a calling script must stop too.
+            // Send SIGINT to our own process group, so that a calling script stops too. Ctrl-C
+            // reached only the command, which was in the terminal's foreground.
             let _ = killpg(getpgrp(), SIGINT);
         }
     }

@@ -1,8 +1,12 @@
 //! Runs a command while holding a cluster-wide lock.
 //!
-//! Each contender creates an in-order node in the lock's directory, and the oldest node holds the lock. `queue` maintains
-//! this process's node, and `holder` runs the command. `rival` and `tie` make v2 and v3 locks of the same name mutually
-//! exclusive, including locks taken by etcd's `lock` command.
+//! Each process that wants the lock adds a key to the lock's queue. The owner of the oldest key
+//! holds the lock.
+//!
+//! - `queue` maintains this process's key.
+//! - `holder` runs the command.
+//! - `rival` and `tie` make v2 and v3 locks of the same name mutually exclusive, including locks
+//!   taken by etcd's `lock` command.
 
 mod clock;
 mod error;
@@ -40,7 +44,7 @@ pub(crate) const CODE_SIGNALLED: i32 = 128;
 /// lock's queue. The key can then be removed before the process exits.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
-/// The maximum time spent checking whether this host is drained after the lock is granted.
+/// The timeout for the drain check that runs after the lock is granted.
 const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A command to run while holding the lock `key`.
@@ -54,7 +58,8 @@ pub(crate) struct Job<'a> {
 }
 
 impl Job<'_> {
-    /// Runs the command under the lock once the host is not drained. Returns the exit code.
+    /// Waits for any drain of the host to end, and runs the command while holding the lock. Returns
+    /// the exit code.
     pub(crate) async fn run(&self, signals: &mut Signals) -> Result<i32, LockError> {
         let key = self.key;
         loop {
@@ -129,7 +134,8 @@ impl Job<'_> {
             node.wait_for_rivals(&mut rivals).await?;
 
             let deadline = *deadline.get_or_insert(clock::now() + DRAIN_CHECK_TIMEOUT);
-            // If the drain check fails, rely on the last known state, because the cluster was reachable a moment ago.
+            // Check that this host is not drained. If the check fails, use the last known drain
+            // state, which is recent because the cluster has just granted the lock.
             let checked = self.drain.check((ttl / 6).min(CHECK_TIMEOUT)).await;
             match (self.drain.state(), checked) {
                 (HostState::Drained(_), _) => return Ok(false),

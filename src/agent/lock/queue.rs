@@ -19,19 +19,21 @@ pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 /// The delay before retrying a failed request.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The delay before restarting a failed watch.
 const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The total timeout for creating a node. It is long enough to outlast a leader election.
+/// The total timeout for adding this process's key to the lock's queue. It is long enough to
+/// outlast a leader election.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout of one attempt to create a node. It exceeds the time for which a member waits for a leader.
+/// The timeout of one attempt to create this process's key in the lock queue. It is longer than a
+/// member waits for a leader before failing the request.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout for releasing the lock. If the release times out, the lock is left to expire.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The error codes that mean our node is gone: the key is missing, or has a different value.
+/// The error codes that mean that this process has lost its key in the lock queue: the key is
+/// missing, or has a different value.
 const GONE: [u64; 2] = [NOT_FOUND, COMPARE_FAILED];
 
 /// This process's key in the queue of a lock. The key's TTL is renewed until the key is released.
@@ -41,14 +43,14 @@ pub(super) struct QueueNode<'c> {
     key: String,
     /// The node's value, which is unique to this process.
     value: String,
-    /// A new value whose write is not confirmed yet.
+    /// A replacement for `value` that the cluster has not yet confirmed as written.
     unconfirmed: Option<String>,
     /// Whether the server supports TTL-only refreshes, which succeed even while an alarm blocks writes.
     can_refresh: bool,
     ttl: Duration,
     /// The node's `createdIndex`, which determines its position in the queue.
     pub(super) index: u64,
-    /// The earliest time at which the node may expire, measured since boot.
+    /// The earliest time at which this queue key may expire, as a duration since boot.
     pub(super) deadline: Duration,
     renew_at: Duration,
 }
@@ -134,8 +136,8 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Extend the deadline, so that `renew` does not give up at once. The deadline may
-                // be close if creating the node had to wait for a leader election.
+                // Give `renew` at least half a TTL to succeed. The deadline may almost have passed
+                // if a leader election delayed the creation of this process's key.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
@@ -179,11 +181,12 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Waits until nobody holds the lock of the same name in the v3 keyspace, and renews the node meanwhile.
+    /// Waits until nobody holds the lock of the same name in the v3 keyspace. Meanwhile, keeps
+    /// renewing this process's key in the v2 lock queue.
     ///
     /// # Errors
     ///
-    /// The node was removed, or cannot be renewed.
+    /// The key was removed, or cannot be renewed.
     pub(super) async fn wait_for_rivals(&mut self, rivals: &mut Rivals) -> Result<(), LockError> {
         loop {
             let contender = Contender::new(self.index, self.value.as_bytes());
@@ -247,7 +250,7 @@ impl<'c> QueueNode<'c> {
     /// Renews this process's key in the lock queue. Also writes the key's new value, if one is
     /// pending. Retries until shortly before the key may expire.
     async fn renew(&mut self) -> Result<(), LockError> {
-        // Give up before the node expires, to leave time for terminating the command.
+        // Give up before the lock's key expires, to leave time for terminating the command.
         let give_up_at = self.deadline - (self.ttl / 4).min(KILL_AFTER);
         let mut failure = None;
 
@@ -270,11 +273,13 @@ impl<'c> QueueNode<'c> {
                     if self.unconfirmed.is_none() {
                         return Err(LockError::Removed(self.directory.clone()));
                     }
-                    // Retry with the new value as `prevValue`, because an earlier attempt may have
-                    // written that value and lost the response.
+                    // The comparison may have failed because an earlier attempt wrote the new
+                    // value, but its response was lost. Assume so, and retry with the new value as
+                    // `prevValue`.
                     self.confirm_value();
                 }
-                // Keep a refusal in preference to later connection errors, because it is more informative.
+                // Remember the latest error, but never replace a server's refusal with a connection
+                // error, which is less informative.
                 Some(Err(error))
                     if is_refusal(&error) || !failure.as_ref().is_some_and(is_refusal) =>
                 {

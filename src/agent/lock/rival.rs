@@ -1,4 +1,5 @@
-//! Reads the v3 queue of a v2 lock, or the v2 queue of a v3 lock, so that locks of the same name exclude each other.
+//! Makes v2 and v3 locks of the same name exclude each other. A process that takes a lock in one
+//! keyspace also checks the lock's queue in the other keyspace.
 
 use std::env;
 use std::sync::Arc;
@@ -17,20 +18,21 @@ use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
-/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). Only the
-/// first process in a queue polls, and only while both locks are in use.
+/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). Polling
+/// happens only while the name is in use in both keyspaces, and only the first process in a lock's
+/// queue polls.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
-/// The timeout for reading a lock's v2 and v3 queues. It exceeds the time that a member waits for a
-/// leader.
+/// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
+/// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive failures to read the lock's queue in the other keyspace (v2 or v3),
-/// after which the error is shown to the user.
+/// The number of consecutive read failures that are needed before the error is shown to the user.
+/// Applies to reading the lock's queue in the other keyspace (v3 for a v2 lock, and vice versa).
 const FAILURES_MAX: u32 = 5;
 
-/// A failure to look for the lock's contenders in the other keyspace (v3 for a v2 lock, and vice
-/// versa).
+/// An error in checking whether the same lock is held or awaited in the other keyspace (v3 for a v2
+/// lock, and vice versa).
 #[derive(Debug, thiserror::Error)]
 enum Unread {
     /// A transient failure, such as a timeout. A retry may succeed.
@@ -43,7 +45,8 @@ enum Unread {
     /// holds the lock there.
     #[error("{0}")]
     Hidden(String),
-    /// Access to the lock's exact name is denied. Other spellings, such as `a` for `/a`, are readable and have no holder.
+    /// This client may not read the lock's exact name in the other keyspace. It can read other
+    /// spellings of the name, such as `a` for `/a`, and found no holder there.
     #[error("{0}")]
     PartlyHidden(String),
 }
@@ -54,21 +57,22 @@ pub(crate) struct Rivals {
     /// The local daemon, whose socket is tried once if the other keyspace cannot be read through
     /// the configured endpoints. `None` after that attempt.
     daemon: Option<LocalDaemon>,
-    /// The keyspace (v2 or v3) in which this process queues for the lock. This type reads the
-    /// lock's queue in the other keyspace.
+    /// The keyspace (v2 or v3) in which this process queues for the lock. Rivals are looked up in
+    /// the other keyspace.
     api: Api,
     name: String,
     polling: Backoff,
     failures: u32,
-    /// Whether a contender for this lock was ever seen in the other keyspace. If so, being unable
-    /// to read that keyspace blocks the command, instead of only causing a warning.
+    /// Whether any process was ever seen queueing for this lock in the other keyspace. If so, the
+    /// command must wait while that keyspace is unreadable. If not, a failed read only causes a
+    /// warning.
     has_seen_any: bool,
     last_line: String,
 }
 
 impl Rivals {
-    /// Creates a reader of the queue that lock `name` has in the other keyspace. `api` is the
-    /// keyspace in which this process queues. `client` must use HTTP/1.
+    /// Creates a reader for the contenders of lock `name` in the other keyspace: v3 if this
+    /// process's `api` is v2, and vice versa. `client` must use HTTP/1.
     pub(crate) fn new(client: &Arc<Client>, api: Api, name: &str) -> Self {
         Self {
             client: Arc::clone(client),
@@ -85,9 +89,9 @@ impl Rivals {
     /// Reads the queue of the same lock in the other keyspace (v2 or v3) linearizably, and returns
     /// the next step for `contender`. Sleeps before returning [`Turn::Wait`].
     ///
-    /// For a v3 lock, repeated connection failures can let the job run, on the assumption that the
-    /// endpoint serves only gRPC. An outage causes the same failures, so a v3 caller must get a
-    /// response from its endpoint between calls.
+    /// For a v3 lock, repeated connection failures can be taken to mean that the endpoint has no v2
+    /// API, and the job may then run. An outage looks the same, so between calls a v3 caller must
+    /// check that its endpoint still responds.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -185,7 +189,8 @@ impl From<Error> for Unread {
     }
 }
 
-/// Returns the first contender of the v2 queue.
+/// Returns the process at the head of the v2 queue of lock `name`, or an empty list if the queue is
+/// empty.
 async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> {
     let get = Get {
         quorum: true,
@@ -198,9 +203,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // Report no competing lock holders if the server is an etcd 3 without the v2 API. Only that
-        // server responds without an index. An oxetcd member sends an index, and has v2 keys even
-        // if this endpoint does not serve them.
+        // Report no lock holders if the server is etcd 3 with its v2 API disabled. The missing
+        // index identifies that server. An oxetcd member sends an index, and may have v2 lock
+        // holders even if this endpoint does not serve v2.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -249,8 +254,9 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
                 ));
             }
             Ok(Some(_)) => {}
-            // Ignore a permission error for variants of the lock's name that differ only in
-            // slashes, because roles seldom grant access to them.
+            // The prefixes after the first are alternative spellings of the lock's name, such as
+            // `/a` for `a`. Ignore permission errors for them, because roles seldom cover every
+            // spelling.
             Err(error) if error.is_permission_denied() && place > 0 => {}
             Err(error) if error.is_permission_denied() => {
                 denial = Some(format!(
@@ -271,11 +277,13 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
     }
 }
 
-/// Returns `Ok` if `error` means that the cluster has no v3 keyspace, and therefore no v3 rivals.
+/// Returns `Ok` if `error` means that the cluster has no v3 keyspace, so that no v3 client can hold
+/// the lock.
 async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread> {
     let has_keyspace = match error.fault() {
         Fault::Unavailable => return Err(Unread::Unavailable(error.to_string())),
-        // Check the server's version, because v3 may exist while its HTTP gateway is disabled or blocked by a proxy.
+        // An unsupported request does not prove that there are no v3 keys: the v3 HTTP gateway may
+        // be disabled, or blocked by a proxy. Decide by the server's version instead.
         Fault::Unsupported => {
             let version = client.send(&Request::page("/version")).await?;
             version.is_oxetcd || is_etcd_3(&version.body)
@@ -308,17 +316,17 @@ fn list_prefixes(name: &str) -> Vec<String> {
 }
 
 /// Returns whether `found` is another contender's key in the lock's queue. A contender's key is
-/// `prefix` followed by the key's lease id in hex, which rules out ordinary data and nested locks.
+/// `prefix` followed by its lease ID in hex, so ordinary data and nested locks do not match.
 ///
-/// Returns false for the lock holder that started this process.
+/// If this process was started by the lock's holder, the holder's key does not count.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
     found.lease != 0
         && found.key == format!("{prefix}{:x}", found.lease)
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
 }
 
-/// Returns whether this process was started by the lock's `holder`, judging by the environment
-/// variable `variable`. If so, waiting for the lock would deadlock.
+/// Returns whether the environment variable `variable` equals `holder`, which means that the lock's
+/// holder started this process. Waiting for the lock would then deadlock.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }
@@ -335,7 +343,8 @@ pub(crate) fn end_of(prefix: &Bytes, order: SortOrder) -> RangeRequest {
     }
 }
 
-/// Returns the nodes that hold or wait for the lock: the keys with in-order names.
+/// Returns the nodes that hold or wait for the lock. These are the keys with numeric names, as
+/// created by `POST`.
 pub(super) fn queued(nodes: &[Node]) -> impl Iterator<Item = &Node> {
     let is_in_order = |node: &Node| {
         let name = node.key.rsplit('/').next().unwrap_or_default();

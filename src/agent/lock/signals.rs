@@ -9,7 +9,8 @@ use tokio::signal::unix::{self, SignalKind};
 
 use super::LockError;
 
-/// The signals that terminate a process by default, except the ignored SIGPIPE and fault signals such as SIGSEGV.
+/// The signals that terminate a process by default. The list omits SIGPIPE, which this process
+/// ignores, and fault signals such as SIGSEGV.
 const FATAL: [Signal; 16] = [
     SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2, SIGALRM, SIGVTALRM, SIGPROF, SIGXCPU,
     SIGXFSZ, SIGIO, SIGPWR, SIGABRT, SIGTRAP, SIGSYS,
@@ -39,7 +40,8 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Adds handlers for the job control signals.
+    /// Adds handlers for the terminal job control signals, `SIGWINCH` and `SIGCHLD`. Called just
+    /// before the command starts.
     pub(super) fn add_job_control(&mut self) -> Result<(), LockError> {
         self.add([SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH, SIGCHLD].map(|signal| signal as i32))
     }
@@ -54,7 +56,8 @@ impl Signals {
                 (Ok(signal), Err(error)) => {
                     return Err(LockError::Signal(signal, error));
                 }
-                // Skip a real-time signal that cannot be handled, because emulators reserve some of them.
+                // Ignore a failure to install the handler for a real-time signal, because CPU
+                // emulators reserve some of those signals.
                 (Err(_), Err(_)) => {}
             }
         }

@@ -15,8 +15,8 @@ pub(super) struct Terminal {
 }
 
 impl Terminal {
-    /// Opens the controlling terminal, if any. This blocks SIGTTOU, so spawn the command first, or
-    /// it would inherit the blocked signal.
+    /// Opens the controlling terminal, if any, and blocks SIGTTOU. Spawn the command before calling
+    /// this, so that the command does not inherit the signal mask.
     pub(super) fn open(command: Pid) -> Option<Self> {
         let device = File::open("/dev/tty").ok()?;
         // Block SIGTTOU, so that this process can print messages and reclaim the terminal from the background.

@@ -1,14 +1,15 @@
 //! Decides who gets a lock when processes wait for it in both the v2 and the v3 keyspace.
 //!
-//! The process at the head of each queue is a *contender*. No transaction spans both keyspaces, so
-//! each contender reads the other queue. Of two contenders, at least one therefore sees the other.
+//! The process at the head of each keyspace's queue is a *contender*. No transaction spans both
+//! keyspaces, so each contender reads the other queue after it has joined its own. If there are two
+//! contenders, at least one of them therefore sees the other.
 //!
-//! A contender runs only if every contender that it sees has yielded to it. To yield, a contender
-//! writes `after=ID` into its value, which promises not to run while contender `ID` exists. Other
-//! programs never yield, so `etcdctl` waits for them.
-//!
-//! A v2 contender yields only once, to the first contenders that it sees. Later v3 contenders yield
-//! to it. Thus two contenders never yield to each other, and the keyspaces alternate.
+//! - A contender runs only if every contender that it sees has yielded to it.
+//! - To yield, a contender writes `after=ID` into its key's value. This is a promise not to run
+//!   while contender `ID` exists.
+//! - A v2 contender yields once, to the first v3 contenders that it sees. Any later v3 contender
+//!   yields to the v2 contender. This prevents deadlock, and makes the keyspaces alternate.
+//! - Programs other than `etcdctl` never yield, so `etcdctl` waits for them.
 
 use crate::agent::hook::Api;
 
@@ -31,8 +32,8 @@ pub(crate) struct Contender {
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// Let the contenders in the other keyspace go first: prepend this `after=<ids>` text to the
-    /// value of this contender's key, and then wait.
+    /// Let the processes that want the same lock in the other keyspace go first. The caller must
+    /// prepend this text, `after=<ids>`, to the value of its own queue key, and then wait.
     Yield(String),
 }
 
@@ -51,8 +52,9 @@ impl Contender {
         }
     }
 
-    /// Decides whether this process runs, waits or lets `rivals` go first. This process heads the
-    /// lock's queue in the keyspace `api`, and `rivals` head its queues in the other keyspace.
+    /// Decides whether this process runs, waits or lets `rivals` go first. This process is first in
+    /// the lock's queue in the keyspace `api`. Each rival is first in a queue for the same lock in
+    /// the other keyspace.
     ///
     /// There can be several rivals, because v3 has a separate queue for each spelling of the lock's
     /// name, such as `a` and `/a`.

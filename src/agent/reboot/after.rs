@@ -25,7 +25,8 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
     let boot = system::read_boot_id().await?;
 
     loop {
-        // Hold the file lock for one iteration only, so that `etcdctl reboot` can still run if the host does not recover.
+        // Release the file lock after each iteration. This loop may never end if the host stays
+        // unhealthy, and `etcdctl reboot` needs the same lock.
         let Some(record) = PendingFile::try_open()? else {
             progress.wait_for("etcdctl reboot").await;
             continue;
@@ -128,8 +129,9 @@ async fn advance(
     }
 }
 
-/// Describes what a newly announced service still waits for: a hook that has yet to apply the
-/// announcement, or the end of the service's stop delay.
+/// Describes why the re-announced service `key` does not count as back yet. Either a hook, such as
+/// a load balancer's, has not applied the announcement, or the service's `stop-delay` has not
+/// elapsed.
 fn describe_settling(key: &str, services: &[Item]) -> String {
     let follower = services
         .iter()
@@ -167,7 +169,8 @@ pub(super) async fn undo(
     Ok(true)
 }
 
-/// Ends the drain and releases the lock of a reboot that did not take place.
+/// Cleans up after a reboot that did not happen: ends the host's drain, and releases the reboot
+/// lock.
 pub(super) async fn give_back(
     session: &impl RebootSession,
     pending: &Pending,
@@ -175,10 +178,12 @@ pub(super) async fn give_back(
     if let Some(daemon) = find_daemon(session, pending)?
         && let Some(records) = daemon.fetch_records().await?
     {
-        // Send `end_drain` even if the host is not drained, so that a drain request that is still in flight gets rejected.
+        // End the drain even if the host is not drained yet. A drain request may still be in
+        // flight, and this makes the cluster reject it.
         daemon.end_drain().await?;
 
-        // Wait for the services to come back first, because the next host may go down as soon as the lock is free.
+        // Wait for this host's services to come back before releasing the reboot lock, because the
+        // next host may then go down at once.
         let is_returning =
             has_drain(Some(&records), Cause::Reboot) && !has_drain(Some(&records), Cause::Operator);
         let start = Instant::now();

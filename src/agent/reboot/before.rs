@@ -24,8 +24,9 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// The initial time that a failing hook gets to recover before the reboot attempt is cancelled.
-/// This concerns hooks that read this host's service keys, typically for a load balancer.
+/// The initial time that a reboot waits for a failing hook to apply the withdrawal of this host's
+/// services. Such a hook typically configures a load balancer. After this time, the reboot attempt
+/// is cancelled and retried.
 ///
 /// The time doubles with each attempt, to limit flapping if the hook fails only while this host is
 /// drained.
@@ -58,8 +59,8 @@ struct Reboot<'a, S> {
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// The time to wait for a failing hook that watches this host's services, such as a load
-    /// balancer's hook. After it, this reboot attempt is cancelled.
+    /// The time that a failing load balancer hook, or any other hook that watches this host's
+    /// services, gets to recover. If it is still failing then, this reboot attempt is cancelled.
     follower_grace: Duration,
     progress: Progress,
 }
@@ -131,8 +132,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     ///
-    /// A daemon that is still starting may have no socket yet, and would look absent. So this first
-    /// checks that the cluster responds, by reading the reboot lock.
+    /// First reads the reboot lock, only so that the call fails and is retried until the cluster
+    /// responds. Any earlier, a daemon that is still starting may have no socket, and the host
+    /// would seem to have no daemon.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -187,8 +189,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         match pause {
             RebootPause::Nothing => {}
             RebootPause::Restraint(reason) => {
-                // Unlock the pending-reboot file, because this wait may take days. A manual reboot, or the cleanup of the
-                // previous reboot, may need the file meanwhile.
+                // Release the lock on the pending-reboot file, because the reboot may be postponed
+                // for days. Meanwhile, a manual reboot or the cleanup after the previous reboot may
+                // need that file.
                 self.record = None;
                 self.pending = None;
                 restraint::wait_for_change(self.window, &reason).await;
@@ -204,7 +207,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         }
     }
 
-    /// Reads the state of the host and cluster, and takes one step. Returns `None` once the host may go down.
+    /// Reads the state of the host and cluster, and performs the next step towards the reboot.
+    /// Returns what to wait for next, or `None` once the host may reboot.
     async fn advance(&mut self) -> Result<Option<RebootPause>, RebootFailure> {
         let client = self.session.client();
         client.sync_again().await;
@@ -270,9 +274,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // Leave the cluster's reboot queue if this host is blocked only by `--max`, or by
-                // holders that use locksmith (CoreOS's reboot manager), which have no name. The
-                // queue is unaware of both, so this host would block the hosts queued behind it.
+                // The cluster's reboot queue does not know about the lock's `--max` limit, or about
+                // holders that use CoreOS's locksmith (those have no name). If only these block the
+                // reboot, leave the queue, so that this host does not hold up the hosts behind it.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -309,9 +313,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Waits for a failing hook that watches this host's services, such as a load balancer's. If
-    /// the hook does not recover within `follower_grace`, cancels this reboot attempt, so that the
-    /// reboot lock is freed.
+    /// Waits for a failing hook, such as a load balancer's, to stop sending traffic to this host.
+    /// After `follower_grace`, cancels this reboot attempt to free the reboot lock.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -333,7 +336,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Ends the drain, and gives up the lock and the place in the queue.
+    /// Ends the drain, releases the reboot lock, and leaves the reboot queue.
     async fn end_attempt(&mut self) -> Result<(), RebootFailure> {
         if let Some(pending) = &self.pending {
             give_back(self.session, pending).await?;
@@ -371,9 +374,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Drains this host if the cluster can spare it. Otherwise releases the lock, and stays in the cluster's queue.
+    /// Drains this host if the cluster allows it to go down now. If the host must wait, releases
+    /// the reboot lock, but keeps the host's place in the reboot queue.
     ///
-    /// The pending-reboot file stays on disk, so that the queue entry is cleaned up even if this process is killed.
+    /// The pending-reboot file stays on disk while waiting, so that the queue entry can be cleaned
+    /// up even if this process is killed.
     async fn drain(&mut self, services: &[LocalService]) -> Result<RebootPause, RebootFailure> {
         self.note_services(services)?;
         let Some(daemon) = &self.daemon else {
@@ -422,9 +427,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Returns whether a local daemon has appeared since this reboot started without one.
+    /// Returns whether the local daemon was absent when this reboot attempt began, but is available
+    /// now.
     ///
-    /// Returns false once this attempt may hold the lock, because the holder's identity must not change.
+    /// Always returns false once the attempt may hold the reboot lock, because switching to the
+    /// daemon could change the identity under which the lock is held.
     fn has_new_daemon(&self) -> bool {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
@@ -516,13 +523,14 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes a rollout turn on this host that the reboot must wait for, if any.
+/// Describes the rollout turn on this host that blocks the reboot, if any. The rule depends on the
+/// cluster version (`has_shared_queue`):
 ///
-/// Below cluster version 5, that is any turn that this host holds. From version 5 on, it is only a
-/// turn that is running, so that a host whose change has failed can reboot.
+/// - Below version 5, any turn that the host holds blocks the reboot.
+/// - From version 5 on, only a running turn does, so that a host can reboot after a failed change.
 ///
-/// `will_ask` means that the host is about to ask the cluster for permission to reboot. From
-/// version 5 on, the result is then `None`, because the cluster enforces the wait.
+/// Set `will_ask` if the host is about to queue for the reboot. From version 5 on, the queue
+/// enforces the wait, so this function returns `None`.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

@@ -9,7 +9,8 @@ use crate::client::{Client, Request};
 use crate::fleet::report::Report;
 use crate::fleet::rollout::{Cause, OwnRecords, QueueStatus, Response};
 
-/// A client of the local daemon. It never fails over, because another member would apply the requests to its own host.
+/// A client of the local daemon. It never fails over to another member, because requests such as a
+/// drain affect the host that receives them.
 pub(crate) struct Daemon {
     client: Client,
 }
@@ -57,7 +58,7 @@ impl Daemon {
             .await?)
     }
 
-    /// Waits until the place of this host in the queue may have changed.
+    /// Waits until this host's status in the reboot queue differs from `known`.
     pub(super) async fn wait_for_room(&self, known: &QueueStatus) {
         while !self
             .client

@@ -5,7 +5,7 @@ use nix::sys::signal::Signal;
 use crate::agent::lock::LockError;
 use crate::client::{self, Answer, Fault, RecordError};
 
-/// An error that prevents a reboot, or an update of the reboot lock.
+/// A failure to reboot the host or to update the reboot lock.
 pub(crate) enum RebootError {
     /// A local file operation or command failed.
     Local(String),

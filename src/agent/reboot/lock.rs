@@ -1,7 +1,8 @@
-//! Reading and changing the reboot lock.
+//! Reads and changes the reboot lock.
 //!
-//! Each holder's name and kind are stored in a separate key, because locksmith drops unknown fields when it rewrites
-//! the lock. The lock and that key are updated in one transaction.
+//! The lock is shared with locksmith, CoreOS's reboot manager, which drops unknown fields when it
+//! rewrites the lock. Each holder's name and kind are therefore stored in a separate key. One
+//! transaction updates both that key and the lock.
 
 use std::sync::Arc;
 
@@ -59,7 +60,8 @@ impl Lock {
         })
     }
 
-    /// Waits until the lock may have changed.
+    /// Waits until the reboot lock's key changes. May also return without a change, for example
+    /// after an error.
     pub(super) async fn wait_for_change(&self, client: &Arc<Client>) {
         // Watch from the current index, because the event history may no longer include the lock's last change.
         let subject = WatchSubject {
@@ -104,8 +106,8 @@ impl Lock {
         self.write(client, Some(set)).await
     }
 
-    /// Removes `holder` from the lock. Writes the lock's key even if `holder` is absent, so that an
-    /// attempt to take the lock that is still in flight fails its compare-and-swap.
+    /// Removes `holder` from the reboot lock. Rewrites the lock's key even if `holder` is absent,
+    /// so that any in-flight attempt to take the lock fails its compare-and-swap.
     pub(crate) async fn release(
         mut self,
         client: &Client,

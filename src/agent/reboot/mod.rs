@@ -1,8 +1,10 @@
 //! Reboots this host while holding the cluster-wide reboot lock, which limits how many hosts reboot
 //! at once. The lock is compatible with locksmith, CoreOS's reboot manager.
 //!
-//! `plan` makes the decisions. `before` carries them out up to the reboot, and `after` continues
-//! after the boot. `pending` keeps the state on disk in between.
+//! - `plan` decides on the next step.
+//! - `before` carries out the steps up to the reboot.
+//! - `after` carries out the steps once the host has booted.
+//! - `pending` keeps the state on disk across the reboot.
 
 mod after;
 mod before;

@@ -1,4 +1,5 @@
-//! The file that records a pending reboot. It is written before the reboot lock is taken, and removed after its release.
+//! The file that records a pending reboot. The file is written before the reboot lock is taken, and
+//! removed after the lock is released.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -24,7 +25,8 @@ pub(super) struct Pending {
     format: u32,
     /// The boot id at the time when the reboot was requested.
     pub(super) boot: String,
-    /// Whether systemd may have been told to reboot.
+    /// Whether it is too late to call the reboot off. It is set just before systemd is told to
+    /// reboot.
     pub(super) is_committed: bool,
     /// The machine id under which this host takes the lock.
     pub(super) id: String,

@@ -22,7 +22,6 @@ impl Holder {
     }
 }
 
-/// The name and health of a voting member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voter {
     pub(crate) name: String,
@@ -76,7 +75,8 @@ impl Claim<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct Before<'a> {
     pub(super) claim: Claim<'a>,
-    /// The voting members, with their health as checked after the lock was read. Empty on a worker.
+    /// The voting members and their health, fetched after reading the reboot lock. Empty on a
+    /// worker.
     pub(super) voters: &'a [Voter],
     pub(super) is_forced: bool,
     /// Whether this host still holds the reboot lock from an earlier reboot, from which it has not
@@ -87,7 +87,8 @@ pub(super) struct Before<'a> {
     /// A description of ongoing work that the reboot must not interrupt, such as a rollout turn or
     /// a package upgrade.
     pub(super) work: Option<&'a str>,
-    /// Whether the host has a daemon and has not yet been drained for this reboot.
+    /// Whether the host still has to be drained for this reboot. Always false on a host without a
+    /// daemon.
     pub(super) needs_drain: bool,
     /// The services and locks that the drain has yet to remove.
     pub(super) remaining: &'a [String],

@@ -1,4 +1,5 @@
-//! The local conditions that delay a reboot: its window, and systemd's inhibitors.
+//! The local conditions that delay a reboot: the configured time window, and systemd's inhibitor
+//! locks.
 
 use std::fs;
 use std::time::Duration;

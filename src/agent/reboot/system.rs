@@ -16,7 +16,8 @@ const PACKAGE_LOCKS: [&str; 3] = [
     "/var/lib/rpm/.rpm.lock",
 ];
 
-/// Reads the machine id, which identifies this host in the reboot lock, as it does for locksmith.
+/// Reads the machine id, which identifies this host in the reboot lock. locksmith, CoreOS's reboot
+/// manager, uses the same id.
 pub(crate) fn read_machine_id() -> Result<String, RebootError> {
     read_id("/etc/machine-id")
 }
@@ -50,11 +51,12 @@ fn read_id(path: &str) -> Result<String, RebootError> {
     Ok(id.to_owned())
 }
 
-/// Describes the package manager that is currently running, if any. A reboot must wait for it,
-/// because a package update may request the reboot before the update has finished.
+/// Returns a description of the running package manager, if any. The reboot must wait for it,
+/// because a package may request a reboot in the middle of an upgrade.
 pub(super) fn find_package_change() -> Option<String> {
     let is_locked = |path: &&str| {
-        // Look only for write locks, because any user who can read the file can hold a read lock.
+        // Test for a conflict with a read lock, which finds only write locks. Existing read locks
+        // must not delay the reboot, because any user who can read the file can take one.
         let probe = Flock::from(FlockType::ReadLock);
         File::open(path).is_ok_and(|file| matches!(fcntl_getlk(&file, &probe), Ok(Some(_))))
     };
@@ -74,7 +76,6 @@ pub(super) async fn reboot() -> Result<(), RebootError> {
     require(&["reboot"]).await.map(drop)
 }
 
-/// Returns whether the host is shutting down.
 pub(super) async fn is_stopping() -> bool {
     let output = run("systemctl", &["is-system-running"]).await;
     output.is_ok_and(|output| output.stdout.trim_ascii() == b"stopping")
@@ -105,8 +106,9 @@ pub(super) async fn run(program: &str, arguments: &[&str]) -> std::io::Result<Ou
     Command::new(program)
         .args(arguments)
         .env_remove("NOTIFY_SOCKET")
-        // Ask for a full reboot even if /run/nextroot exists. A soft reboot would keep the old kernel, and also
-        // /run/reboot-required, which would cause a second reboot.
+        // Force a full reboot. If `/run/nextroot` exists, systemctl would otherwise do a soft
+        // reboot, which keeps the old kernel. It also keeps `/run/reboot-required`, so the host
+        // would reboot twice.
         .env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1")
         .stdin(Stdio::null())
         .process_group(0)

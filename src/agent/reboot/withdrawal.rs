@@ -9,11 +9,13 @@ use crate::agent::services::may_be_announced;
 use crate::fleet::report::{HOLDING, Item, Items};
 use crate::fleet::rollout::to_service_keys;
 
-/// The maximum wait for a drained host's announcers and locks to withdraw. The shutdown stops any that remain.
+/// The maximum wait for a drained host to withdraw its service announcements and release its locks.
+/// Announcers and lock holders that remain are stopped by the shutdown.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// The extra time, after the stop delay, for a load balancer's hook to confirm that a service was
-/// withdrawn. The reboot then proceeds with a warning, unless the confirmation is required.
+/// How long a reboot waits, after `stop-delay`, for a load balancer's hook to confirm a service's
+/// withdrawal. The reboot then proceeds with a warning. This timeout does not apply if the
+/// confirmation is mandatory.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.
@@ -24,15 +26,16 @@ pub(super) struct DrainProgress {
     /// A description of a failing hook, such as a load balancer's, that blocks the reboot. Until
     /// the hook recovers, this host would keep receiving traffic.
     pub(super) failure: Option<String>,
-    /// Warnings about watching hooks, such as a load balancer's, that have not confirmed the
-    /// removal of this host's services. The reboot no longer waits for these hooks.
+    /// Warnings about hooks that the reboot has given up waiting for. Each hook, such as a load
+    /// balancer's, watches a service of this host and has not confirmed its removal.
     pub(super) warnings: Vec<String>,
 }
 
 impl DrainProgress {
-    /// Determines what a drain that began `age` ago is still waiting for. For the service keys in
-    /// `needs_followers`, every hook that reads the key, such as a load balancer's, must confirm
-    /// its removal.
+    /// Determines what a drain that began `age` ago is still waiting for.
+    ///
+    /// `needs_followers` lists the service keys whose removal must be confirmed by every hook that
+    /// reads them, such as a load balancer's hook.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;
@@ -84,7 +87,8 @@ impl DrainProgress {
     }
 }
 
-/// Returns whether `key`, once normalized, is in a list of service keys from the cluster's records.
+/// Normalizes `key` to the form in which the cluster records service keys, and returns whether
+/// `recorded` contains it.
 pub(super) fn contains_key(recorded: &[String], key: &str) -> bool {
     to_service_keys(&[&[key.to_owned()]])
         .iter()

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use crate::util::backoff::Backoff;
 
-/// The backoff after a failed attempt.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A retry timer with exponential backoff.

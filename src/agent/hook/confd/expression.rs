@@ -275,7 +275,8 @@ fn quoted(letters: &mut Peekable<Chars<'_>>, quote: char) -> Option<String> {
                 't' => '\t',
                 'r' => '\r',
                 letter @ ('"' | '\'' | '\\') => letter,
-                // Reject other escapes, such as numeric ones, which configuration files do not use.
+                // Reject all other escapes, such as `\x41`. Go allows them, but configuration
+                // templates rarely need them.
                 _ => return None,
             }),
             letter => text.push(letter),

@@ -79,7 +79,7 @@ struct Verb<'f> {
 }
 
 impl<'f> Format<'f> {
-    /// Parses a Go `printf` format string, and checks that it fits `count` arguments.
+    /// Parses a Go `printf` format string, and checks that it is valid for `count` arguments.
     pub(super) fn parse(mut rest: &'f str, count: usize) -> Result<Self, &'static str> {
         const COUNT: &str = "the format is for another number of arguments";
         const VERBS: &str = "a format may have the verbs v, s, q, t, d, b, o, x, X and f, with the flags -, + and 0";
@@ -240,7 +240,9 @@ fn quote(text: &str) -> String {
         match u32::from(letter) {
             0x20..0x7f => letter.to_string(),
             code @ ..0x80 => format!("\\x{code:02x}"),
-            // Keep printable characters. The leading `a` stops `escape_debug` from escaping combining marks too.
+            // Keep printable characters, which are those that `escape_debug` leaves alone. Prepend
+            // an `a` for the test, because `escape_debug` escapes a combining mark at the start of
+            // a string.
             _ if format!("a{letter}").escape_debug().count() == 2 => letter.to_string(),
             code @ ..0x1_0000 => format!("\\u{code:04x}"),
             code => format!("\\U{code:08x}"),

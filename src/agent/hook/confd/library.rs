@@ -13,7 +13,6 @@ use crate::agent::hook::reconcile::template::text::{
 };
 use crate::yaml::scalar::decode_base64;
 
-/// Maximum number of items that `seq` may return.
 const SEQUENCE_MAX: i64 = 100_000;
 
 /// Calls the confd or Go template function `name`.

@@ -25,10 +25,12 @@ mod tests;
 pub(crate) use resource::Resource;
 pub(super) use view::add as add_functions;
 
-/// Maximum number of remarks about a template. The same limit applies to the unknown keys of a resource.
+/// Maximum number of remarks about one converted template. Also limits the remarks about unknown
+/// settings in a confd resource file.
 const REMARKS_MAX: usize = 50;
 
-/// A message about a construct that was not translated, or that behaves differently than in confd.
+/// A warning or error about a part of a confd configuration that could not be converted, or that
+/// behaves differently after conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Remark {
     /// The line in the template, or `None` if the remark is about the resource file.

@@ -41,7 +41,8 @@ pub(crate) struct Resource {
 pub(crate) struct ResourceError(String);
 
 impl Resource {
-    /// Parses a resource. `prefix` is confd's global prefix; unless it is empty, it overrides the resource's prefix.
+    /// Parses a confd template resource from TOML. A non-empty `prefix`, which is confd's global
+    /// key prefix, overrides the resource's own prefix.
     pub(crate) fn parse(text: &str, prefix: &str) -> Result<Self, ResourceError> {
         let file = text.parse::<Table>().map_err(|error| {
             let before = error
@@ -74,7 +75,8 @@ impl Resource {
         Ok(resource)
     }
 
-    /// Generates a hook file that inlines the translation of the Go template `text`. Also returns the conversion remarks.
+    /// Generates a hook file whose inline template is the Go template `text`, translated to Jinja.
+    /// Also returns remarks for the user about the conversion.
     pub(crate) fn to_hook(&self, text: &str, api: Api) -> (String, Vec<Remark>) {
         let (mut template, mut remarks) = translate(text, &self.header());
         let mut errors = Vec::new();
@@ -242,8 +244,8 @@ impl Resource {
         keys
     }
 
-    /// Returns an error message if the hook would miss one of the resource's keys. This happens if
-    /// the key is hidden (a v2 name starting with `_`) and `hook_keys` has only its ancestor.
+    /// Returns an error message if watching `hook_keys` would miss a key of the confd resource. In
+    /// v2, a watch on a directory skips the keys below it whose names start with `_`.
     fn find_hidden_key(&self, hook_keys: &[String], api: Api) -> Option<String> {
         self.full_keys().find_map(|key| {
             let root = hook_keys.iter().find(|root| is_within(&key, root))?;
@@ -253,7 +255,8 @@ impl Resource {
     }
 }
 
-/// Removes duplicate keys and keys below another key, preserving the order. The keys must be normalized.
+/// Removes duplicates, and any key whose ancestor is also in `keys`. Preserves the order. The keys
+/// must be normalized.
 fn keep_outermost(keys: impl Iterator<Item = String>) -> Vec<String> {
     // Sort by path component, so that the descendants of a key directly follow it.
     let mut numbered: Vec<(usize, String)> = keys.enumerate().collect();

@@ -6,13 +6,14 @@ const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 /// A token of a Go template: literal text, trimmed white space, or a `{{ ... }}` action.
 pub(super) enum Piece<'t> {
     Text(&'t str),
-    /// White space that a trim marker removes.
+    /// White space that is removed by an adjacent `{{-` or `-}}`.
     Trimmed(&'t str),
     /// An action's line number, and its text between `{{` and `}}` without trim markers and surrounding spaces.
     Action(usize, &'t str),
 }
 
-/// Splits a template into pieces. An unterminated action is returned as `{{`, so that parsing it fails later.
+/// Splits a Go template into literal text and `{{ ... }}` actions. An unterminated action gets the
+/// invalid content `{{`, so that the parser rejects it later.
 pub(super) fn scan(mut rest: &str) -> Vec<Piece<'_>> {
     let mut pieces = Vec::new();
     let mut line = 1;

@@ -40,8 +40,9 @@ enum Block {
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable. `None` marks a variable that may no longer be used:
-    /// confd would have sorted or reversed its list in place, and the translation does not do that.
+    /// The Jinja code for each Go variable. It is `None` after the variable's list was sorted or
+    /// reversed. The variable must not be used then, because confd reorders the list in place but
+    /// the Jinja translation does not.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
@@ -136,8 +137,9 @@ impl Translation {
             self.macros.insert(name.to_owned(), jinja_name);
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            // A declaration (`$x := ...`) also gets here. That is harmless, because it inserts the
-            // name `x :`, which matches no variable.
+            // Record the variable of an assignment (`$x = ...`) as mutable. A declaration (`$x :=
+            // ...`) also matches, but harmlessly: it inserts `x :`, which is not the name of any
+            // variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -177,8 +179,8 @@ impl Translation {
         }
     }
 
-    /// Translates a pipeline, and emits its variable assignment, if any.
-    /// Returns the code for the pipeline's value, and whether there was an assignment.
+    /// Translates a Go template pipeline, such as `$x := f | g`, and emits its assignment, if any.
+    /// Returns the Jinja code for the pipeline's value, and whether there was an assignment.
     fn pipeline(&mut self, text: &str) -> (Code, bool) {
         let Some(Assignment {
             variables,
@@ -376,9 +378,12 @@ impl Translation {
         }
     }
 
-    /// Marks the variable that holds `list` as unusable after a sort or `reverse`. confd changes
-    /// the list in place and the translated template does not, so a later read would differ.
-    /// Returns false if the list may still be read, for example in the next loop iteration.
+    /// Forbids later reads of the variable that holds `list`, after the template sorts or reverses
+    /// the list. confd reorders the list in place but the Jinja translation does not, so a later
+    /// read would give a different result.
+    ///
+    /// Returns whether this prevents all later reads. For example, it does not if the next loop
+    /// iteration can read the variable again.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

@@ -86,7 +86,7 @@ pub(super) fn entries(value: &Value) -> Result<Vec<(Value, Value)>, Error> {
     Ok((0_i64..).map(Value::from).zip(list(value)?).collect())
 }
 
-/// Converts JSON as Go does, where each number is a float.
+/// Converts JSON to a template value. As in Go, every number becomes a float.
 pub(super) fn from_json(json: serde_json::Value) -> Value {
     use serde_json::Value as Json;
     match json {

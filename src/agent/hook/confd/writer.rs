@@ -2,11 +2,11 @@
 
 use crate::agent::hook::reconcile::template::text::find_control;
 
-/// An output buffer for the literal text and Jinja tags of a converted Go template.
+/// An output buffer for the text and Jinja tags of a converted Go template.
 ///
-/// Where the Go template trims white space, the buffer keeps that white space for readability, and
-/// adds a Jinja trim marker (`-`). A marker can also trim white space that the rendered file needs.
-/// In that case, the buffer writes no marker, and drops the unwanted white space itself.
+/// White space that Go trims with `{{-` or `-}}` is normally kept for readability, and the Jinja
+/// tag gets a `-` marker to trim it. If the marker would trim too much, the buffer omits both the
+/// marker and that white space.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,

@@ -17,28 +17,31 @@ use crate::agent::hook::{listing, v3};
 use crate::client::watch::{Watch, WatchEvent, WatchSubject, fetch_progress, fetch_status};
 use crate::client::{Client, Error};
 
-/// The idle time during history replay after which the member is asked whether any events remain.
+/// The time to wait for the next event while replaying history, before asking the member whether
+/// any events remain.
 const PROBE_AFTER: Duration = Duration::from_millis(10);
 
 /// The timeout for reading missed events from a member's watch history.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of attempts to read the history while new writes evict its oldest events.
+/// The maximum number of attempts to read the event history. An attempt fails if new writes evict
+/// the events that it was about to read.
 const ATTEMPTS_MAX: usize = 6;
 
 /// The data from which changes are recovered after a gap in the event history.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The missed v2 events that are still in the member's history, up to the listing's index. The
-    /// listing reports no changes for their keys, to avoid duplicates.
+    /// The missed v2 events that could still be read from the member's history, up to the index of
+    /// `listing`. Their keys are skipped when changes are derived from `listing`, so that no change
+    /// is reported twice.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt` includes all v3 keys for which the listing is out of date, because
-    /// the hook has already handled a newer change.
+    /// Whether every v3 key that is stale in `listing` was found and added to `listing.exempt`. A
+    /// key is stale there if the hook has already handled a newer change of it.
     pub(super) exempts_ahead: bool,
 }
 
-/// Lists the keys, for comparison with the handled versions in `ledger`. Unreadable keys are
-/// excluded from the comparison, so that they do not appear deleted.
+/// Lists the watched keys, so that they can be compared with the versions that `ledger` records as
+/// handled. Exempts unreadable keys from that comparison, so that they do not appear deleted.
 pub(super) async fn list(
     client: &Client,
     subject: &Subject,
@@ -79,10 +82,10 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // Reading the history times out if an expected event is no longer readable.
-                        // In that case, skip the keys for which the hook has already handled a
-                        // version newer than the listing. Their commands will run again, but never
-                        // with the listing's older values.
+                        // The read times out if an expected event is no longer readable. Fall back
+                        // to skipping each key that the hook has handled at a newer revision than
+                        // the listing's. The command may run again for those keys, but never with
+                        // the listing's older values.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -93,7 +96,8 @@ pub(super) async fn read(
                 listing
             }
         },
-        // List the current keys and replay the remaining history, because v2 cannot be read at a past index.
+        // The v2 API cannot read keys at a past index. List the current keys instead, and replay
+        // the events that the server's history still holds.
         (Api::V2, Some(oldest)) => {
             let mut listing = list(client, subject, ledger).await?;
             if is_same_store(client, ledger, &listing)
@@ -114,8 +118,8 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys for which the hook has already handled a change newer than revision
-/// `reached`. Finds them by replaying the history, because `ledger` does not record deleted keys.
+/// Returns the v3 keys that have an already handled change above the revision `reached`. Replays
+/// the event history to find them, because `ledger` does not record the names of deleted keys.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -140,8 +144,11 @@ async fn read_keys_ahead(
     Ok(keys)
 }
 
-/// Lists the keys, so that [`Listing::missed`] can find changes that the watch skipped for lack of
-/// permission. A deletion does not count as missed if the watch may still deliver it.
+/// Lists the keys, so that [`Listing::missed`] can find changes that the watch did not deliver
+/// because the hook lacked read permission.
+///
+/// Exempts recently deleted keys from that check, because the watch may still deliver their
+/// deletion.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,
@@ -155,8 +162,9 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // Ignore errors in reading the history. The watch that starts next then fails too, which makes
-    // the hook reread all keys.
+    // Use the history to find the deletions that the watch may still deliver. If the history is
+    // unreadable, assume that it will deliver them all. That is safe: the watch then fails too, and
+    // the hook rereads all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -196,8 +204,8 @@ async fn exempt_unreadable(
     Ok(listing)
 }
 
-/// Reads the v2 events that the member still retains, up to index `until`. Returns the index from
-/// which the history could be read, and the events.
+/// Reads the v2 events from index `since` to `until`, skipping those that the member has already
+/// evicted. Returns the index at which the read actually started, and the events.
 async fn read_rest(
     client: &Arc<Client>,
     subject: &Subject,
@@ -210,8 +218,8 @@ async fn read_rest(
             Err(error) => ReadError::from(error),
         };
         let oldest = error.oldest_index().ok_or(error)?;
-        // Skip further ahead on each retry. Under a steady write load, the oldest event is evicted
-        // from the history before the next request arrives.
+        // Start further past the oldest event on each retry, because under a steady write load that
+        // event is evicted before the next request arrives.
         since = oldest.saturating_add(if attempt == 0 { 0 } else { 4 << (2 * attempt) });
     }
     Ok(None)

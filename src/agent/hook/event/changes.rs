@@ -14,7 +14,8 @@ use crate::client::Event;
 use crate::client::watch::Change;
 use crate::proto::{self, EventType, KeyValue};
 
-/// The changes from one watch response, complete up to `index`, with warnings about omitted keys.
+/// The changes from one watch response, with warnings about skipped keys. After this batch, all
+/// changes up to `index` have been received.
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     pub(super) index: u64,
@@ -41,10 +42,11 @@ impl Batch {
     }
 }
 
-/// Converts the v3 events of complete revisions to a batch, numbering the events within each revision (`place`).
+/// Converts v3 events to a batch. `events` must hold whole revisions.
 ///
-/// The watched key is always number 0 and its descendants count from 1, so the numbers do not depend on whether the user
-/// may read the watched key itself.
+/// Each event gets a number within its revision (`place`). The number 0 is reserved for the watched
+/// key, and descendants count from 1. The descendants thus get the same numbers even if the user
+/// may not read the watched key.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
     let mut items = Vec::new();
     let mut omitted = Vec::new();

@@ -74,9 +74,11 @@ pub(crate) struct Ledger {
     handled: u64,
     /// The indices above `handled` whose changes were handled out of order.
     above: BTreeSet<u64>,
-    /// The handled events of partly handled v3 revisions, as (revision, event number within the revision).
+    /// The events already handled in v3 revisions that still have unhandled events. Each item is
+    /// (revision, position of the event within the revision).
     places: BTreeSet<(u64, u64)>,
-    /// The number of pending changes at each index. Changes found by a single listing share an index.
+    /// The number of pending changes at each index. There can be several, for example because all
+    /// changes found by one reread of the keys get the same index.
     open: BTreeMap<u64, usize>,
     /// The highest index seen so far, whether its change is pending, handled or skipped.
     taken: u64,
@@ -97,7 +99,8 @@ pub(crate) enum KeyUpdate {
 }
 
 impl KeyUpdate {
-    /// Returns the update for removing `key`, which is recursive in v2 but not in v3.
+    /// Returns the update for the removal of `key`. In v2, the keys below `key` are removed too. In
+    /// v3, they are not.
     pub(crate) fn from_removal(key: String, api: Api) -> Self {
         match api {
             Api::V2 => Self::Removed(key),
@@ -153,13 +156,14 @@ impl Ledger {
         self.cluster.as_deref()
     }
 
-    /// Returns whether `cluster` is known to differ from the ledger's cluster, so that indices are not comparable.
+    /// Returns whether the ID `cluster` differs from the recorded cluster ID. If so, the recorded
+    /// indices do not apply to that cluster. Returns false if either ID is unknown.
     pub(crate) fn is_of_another(&self, cluster: Option<&str>) -> bool {
         matches!((self.cluster(), cluster), (Some(recorded), Some(current)) if recorded != current)
     }
 
-    /// Restarts the record of handled changes at index 0, for a new or replaced store. Every known
-    /// key then counts as changed, unless it is in `kept`. Call this only while no change is
+    /// Resets the hook's progress to index 0, because the store is new or was replaced. All known
+    /// keys except those in `kept` will then count as changed. Call this only while no change is
     /// pending.
     pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
         self.restart_at(0);
@@ -263,7 +267,8 @@ impl Ledger {
         self.places.clear();
     }
 
-    /// Marks a pending change as handled, and applies it to the known keys.
+    /// Marks a pending change as handled, and applies `update` to the hook's record of which keys
+    /// exist.
     pub(crate) fn complete(&mut self, position: u64, update: &KeyUpdate) {
         self.apply(update);
 
@@ -282,8 +287,8 @@ impl Ledger {
         self.advance();
     }
 
-    /// Copies missing value digests from `listed`, because state files of earlier releases have no
-    /// digests. Returns whether any digest was added.
+    /// Fills in missing value digests from `listed`. Digests are missing if an earlier release
+    /// wrote the state file. Returns whether any digest was added.
     pub(crate) fn add_digests(&mut self, mut listed: KnownKeys) -> bool {
         listed.retain(|key, version| {
             version.digest.is_some() && self.known.get(key) == Some(&version.index.into())
@@ -293,11 +298,12 @@ impl Ledger {
         is_changed
     }
 
-    /// Returns an update that adds the parent directory of a removed v2 key to the known keys.
-    /// Returns `None` if the directory is already known or is not watched.
+    /// Returns an update that records the parent directory of a removed v2 key as known. Returns
+    /// `None` if that directory is already known or is not watched.
     ///
-    /// v2 creates parent directories without an event. Without this update, a later listing would
-    /// report the emptied directory as new.
+    /// v2 creates parent directories without an event, so the hook may never have seen this
+    /// directory. Without the update, a later listing would report the now empty directory as newly
+    /// created.
     pub(crate) fn unknown_parent(&self, change: &Change, subject: &Subject) -> Option<KeyUpdate> {
         let watched = &subject.key;
         let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {
@@ -306,8 +312,8 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // Ignore a removal that was detected by listing the keys, because the key's directory may
-        // be gone too. Those removals have no `prev_node`.
+        // Require `prev_node`, which only watch events have. If the removal was instead detected by
+        // listing the keys, the parent directory may be gone too.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown
@@ -341,8 +347,8 @@ impl Ledger {
         }
     }
 
-    /// Advances `handled` to just before the first pending change. Changes up to there that were
-    /// handled out of order no longer need their own entries, so those entries are dropped.
+    /// Advances `handled` to just before the first pending change. Drops the records of
+    /// out-of-order changes that `handled` now covers.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

@@ -1,7 +1,8 @@
-//! The scheduling of commands: changes of one key run in order, and changes of different keys concurrently.
-//! This module does no I/O and reads no clock.
+//! Schedules an event hook's commands. This module does no I/O and reads no clock.
 //!
-//! A change of a whole directory (created, removed, expired) also stays in order with the changes below it.
+//! Changes of the same key are handled in order, and changes of different keys concurrently. A
+//! directory's creation, removal or expiry is handled in order with the changes of the keys below
+//! it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -44,13 +45,14 @@ pub(crate) struct Rules {
 pub(crate) struct Item {
     /// The v2 index or v3 revision that orders the change.
     pub(crate) position: u64,
-    /// The event's number within its v3 revision. `None` for v2, and for a change found by a listing.
+    /// The event's position among the events of its v3 revision. `None` for v2, and for a change
+    /// that was found by listing the keys instead of by a watch.
     pub(crate) place: Option<u64>,
     pub(crate) change: Arc<Change>,
 }
 
 impl Item {
-    /// Creates an item for a v2 event or for a change found by a listing.
+    /// Creates an item for a v2 event, or for a change that was detected by rereading the keys.
     pub(crate) fn new(position: u64, change: Arc<Change>) -> Self {
         Self {
             position,
@@ -73,8 +75,8 @@ pub(crate) struct Job {
 /// The queue's decision after a command has ended: the change is handled, has failed, or will be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Completion {
-    /// The command succeeded for these changes, which debouncing may have merged into one run. The
-    /// caller must call [`Queue::settle`].
+    /// The command succeeded. Holds the changes that the run covered: several, if debouncing merged
+    /// them. The caller must call [`Queue::settle`].
     Handled(Vec<Item>),
     /// The last attempt failed. The caller decides whether these changes count as handled.
     Failed(Vec<Item>),
@@ -130,7 +132,8 @@ impl Queue {
         self.count == 0
     }
 
-    /// Queues a change, merging it into the key's last waiting entry if debouncing applies.
+    /// Queues a change. With debouncing, the change may be merged with the previous queued change
+    /// of the same key.
     pub(crate) fn push(&mut self, item: Item, now: Instant) {
         self.count += 1;
         self.bytes += item.change.json.len();
@@ -252,8 +255,8 @@ impl Queue {
         self.by_key.get(key)?.front()
     }
 
-    /// Returns whether `entry` must wait for an older change of a related key. Every entry waits
-    /// for its ancestors, and a directory's entry also waits for its descendants.
+    /// Returns whether `entry` must wait for an older queued change. A change waits for changes of
+    /// its parent directories. A change of a directory also waits for changes of the keys below it.
     fn is_behind(&self, key: &str, entry: &Entry) -> bool {
         let above = key.match_indices('/').skip(1).map(|(end, _)| &key[..end]);
         let is_older =

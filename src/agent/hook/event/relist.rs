@@ -31,22 +31,21 @@ pub(in crate::agent::hook) const RESTORED_INDEX_MIN: u64 = 1_000_000_000;
 pub(crate) struct Listing {
     /// The store's index when the keys were read.
     pub(crate) index: u64,
-    /// The nodes that are watched, each without its children, by key.
+    /// The watched keys and directories, flattened into a map by path.
     nodes: BTreeMap<String, Listed>,
     /// Warnings about the keys that were left out.
     pub(crate) warnings: Warnings,
     /// The v3 keys that are skipped because their names cannot be passed to the command.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
-    /// The keys for which this listing reports no change. They are either unreadable, or watch
-    /// events already report their changes.
+    /// The keys to skip when changes are derived from this listing. Either the hook may not read
+    /// them, or watch events already cover their changes.
     pub(super) exempt: BTreeSet<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Listed {
     node: Node,
-    /// Whether the node is a non-empty directory.
     has_children: bool,
     /// The JSON form of a v3 key, including the fields that `node` lacks, such as version and lease.
     json: Option<Value>,
@@ -60,18 +59,18 @@ impl Listed {
         }
     }
 
-    /// Returns whether the node is unchanged since its last handled version, `known`.
+    /// Returns whether the node still matches `known`, the version that the hook last handled.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // Compare with `<=`, because a directory may have been recorded with the index of a
-            // child's removal, which is later than the directory's own index.
+            // Accept a recorded index that is newer than the directory's own. A directory that was
+            // first noticed through a child's removal is recorded with the index of that removal.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
     }
 }
 
-/// The choice of which listed keys to report as changes.
+/// A filter that decides which keys of a listing are passed to the hook as events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Selection {
     /// Only new and modified keys, reported with the action `set`.
@@ -81,8 +80,8 @@ pub(crate) enum Selection {
 }
 
 impl Listing {
-    /// Builds a listing from a v2 read; `node` is `None` if the key does not exist. Without `recursive` only the key itself
-    /// is watched.
+    /// Builds a listing from the result of a v2 read. `node` is `None` if the key does not exist.
+    /// The node's descendants are included only if `recursive` is set.
     pub(crate) fn new(index: u64, node: Option<Node>, recursive: bool) -> Self {
         let mut listing = Self {
             index,
@@ -174,8 +173,8 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Exclude new directories from the comparison too. They may be missing from `changed`,
-        // because an implicitly created directory has no event of its own.
+        // Also exempt the directories created from index `since` on. `changed` may lack them,
+        // because creating a parent directory implicitly produces no event.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -212,8 +211,11 @@ impl Listing {
         kept.collect()
     }
 
-    /// Returns the changes up to index `handled` that the watch missed because the hook lacked read permission.
-    /// The caller must first add the keys removed after `handled` to `self.exempt`.
+    /// Returns the changes up to index `handled` that the watch missed because the hook lacked read
+    /// permission.
+    ///
+    /// Keys that were deleted after `handled` must already be in `self.exempt`, or their deletions
+    /// would be reported as missed.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {
@@ -238,8 +240,8 @@ impl Listing {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // Treat a key with a TTL as unchanged if its value is the same, because a TTL refresh
-            // raises the index without an event.
+            // Also treat a key with a TTL as unchanged if only its index differs. A TTL refresh
+            // raises the key's index, but produces no watch event.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)

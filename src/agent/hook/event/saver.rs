@@ -1,7 +1,8 @@
 //! Writes an event hook's state file in the background, so that the hook never blocks on the disk.
 //!
-//! Lines that arrive during a write are batched into the next write. A change stays queued until it
-//! is recorded on disk, so a crash loses only the progress of the queued changes.
+//! Updates that arrive during a write are batched into the next write. A handled change stays in
+//! the hook's queue until it is recorded on disk, so only queued changes can run again after a
+//! crash.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +13,6 @@ use super::ledger::Ledger;
 use super::state::{self, EventStateFile};
 use crate::agent::hook::subject::Subject;
 
-/// The delay before a failed write is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// A background writer that batches updates to the state file. It does nothing if the watch has no state file.
@@ -28,13 +28,13 @@ pub(crate) struct Saver {
     keys: Vec<String>,
     /// The keys whose changes are being saved by the current background write.
     saving: Vec<String>,
-    /// Whether the whole file must be rewritten.
+    /// Whether the next write must replace the state file instead of appending to it.
     rewrite: bool,
 }
 
 /// The outcome of a background write to the state file.
 pub(crate) enum Saved {
-    /// The changes of these keys are on disk.
+    /// The state file now records the changes of these keys as handled.
     Keys(Vec<String>),
     /// The write failed; it will be retried.
     Failed(io::Error),
@@ -54,18 +54,19 @@ impl Saver {
         }
     }
 
-    /// Returns whether saving is disabled because the watch has no state file.
+    /// Returns whether there is no state file, so that nothing is saved.
     pub(crate) fn is_off(&self) -> bool {
         self.state.is_none() && self.work.is_none()
     }
 
-    /// Returns whether no write is in progress, and no handled change or rewrite is waiting to be saved.
+    /// Returns whether all handled changes are on disk, with no write running or requested.
     pub(crate) fn is_idle(&self) -> bool {
         let has_pending_write = self.work.is_some() || !self.keys.is_empty() || self.rewrite;
         self.is_off() || !has_pending_write
     }
 
-    /// Buffers `lines` for the next write. [`Saver::saved`] returns `key` once they are on disk.
+    /// Buffers `lines` for the next write to the state file. Once they are on disk, `key` appears
+    /// in the result of [`Saver::saved`].
     pub(crate) fn add(&mut self, lines: &str, key: Option<String>) {
         if !self.is_off() {
             self.lines.push_str(lines);

@@ -3,20 +3,19 @@
 //! The file has one JSON object per line. It begins with a snapshot:
 //!
 //! 1. A header that names the watched key.
-//! 2. The cluster ID, the index up to which every change is handled, and any later indices that
-//!    were handled out of order.
+//! 2. The cluster ID, and the indices of the handled changes.
 //! 3. One line per existing key.
 //!
 //! The snapshot is written to a new file, synced, and renamed over the old file. Each handled
 //! change then appends a line, which is synced before the change leaves the queue. An incomplete
 //! last line was never synced and is ignored.
 //!
-//! A key's line is followed by the digest of its value, as `{"key":"xxh3:DIGEST"}`. This form
-//! survives a downgrade, because earlier releases reject unknown fields but skip a key without
-//! `at`.
+//! The digest of a key's value is on the line after the key, as `{"key":"xxh3:DIGEST"}`. It reuses
+//! the `key` field so that older releases can still read the file. They reject unknown fields, but
+//! skip a `key` that has no index.
 //!
-//! A v3 watch uses format 2, in which indices are revisions, `places` lists the handled events of
-//! partly handled revisions, and `gone` is not recursive.
+//! A v3 hook writes format 2, which stores revisions instead of indices. `Line` documents the other
+//! differences.
 
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
@@ -34,12 +33,12 @@ use crate::host::atomic_file;
 const FORMAT_V2: &str = "etcdctl exec-watch 1";
 const FORMAT_V3: &str = "etcdctl exec-watch 2";
 
-/// The prefix of a `key` field that holds a digest instead of a key. The digest is that of the
-/// previous line's value.
+/// The prefix that marks a state file line as a digest, as in `{"key":"xxh3:..."}`. Such a line
+/// follows a key's line, and holds the digest of that key's value.
 const DIGEST: &str = "xxh3:";
 
-/// The number of lines that the state file may have beyond four per existing key. A longer file is
-/// compacted.
+/// The slack in the state file's length limit. The file is compacted when it has more than
+/// `SPARE_LINES + 4 * <number of keys>` lines.
 const SPARE_LINES: usize = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -63,7 +62,8 @@ struct Line {
     /// The indices above `handled` whose changes were handled out of order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     above: Vec<u64>,
-    /// The handled events of partly handled v3 revisions, as (revision, event number within the revision).
+    /// The events already handled in v3 revisions that still have unhandled events. Each item is
+    /// (revision, position of the event within the revision).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     places: Vec<(u64, u64)>,
     /// A key that exists, last changed at index `at`.
@@ -108,7 +108,6 @@ impl Lock {
     }
 }
 
-/// The result of loading a state file.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Loaded {
     Missing,
@@ -118,7 +117,6 @@ pub(crate) enum Loaded {
     OtherSubject(Subject),
 }
 
-/// A failure to lock, read or write a state file.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateError {
     #[error("cannot open {0}: {1}")]
@@ -154,9 +152,11 @@ impl EventStateFile {
     ///
     /// # Errors
     ///
-    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has
-    /// the lock, [`StateError::Read`] if the file cannot be read, [`StateError::Format`] if it is not a state
-    /// file, [`StateError::Damaged`] if a complete line is not valid.
+    /// - [`StateError::Lock`]: the lock file cannot be opened.
+    /// - [`StateError::InUse`]: another process holds the lock.
+    /// - [`StateError::Read`]: the file cannot be read.
+    /// - [`StateError::Format`]: the file is not a state file.
+    /// - [`StateError::Damaged`]: a complete line is not valid.
     pub(crate) fn open(path: &Path, subject: &Subject) -> Result<(Self, Loaded), StateError> {
         let lock = Lock::take(path)?;
         let loaded = match std::fs::read_to_string(path) {
@@ -174,7 +174,8 @@ impl EventStateFile {
         Ok((state, loaded))
     }
 
-    /// Returns whether the file needs a [rewrite](Self::replace), because it is too long or is not open for appending.
+    /// Returns whether the state file must be rewritten with [`Self::replace`] instead of appended
+    /// to. That is the case if the file has grown too long, or is not open.
     pub(crate) fn is_long(&self, ledger: &Ledger) -> bool {
         self.file.is_none() || self.lines > SPARE_LINES + 4 * ledger.known().len()
     }

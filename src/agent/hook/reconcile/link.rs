@@ -82,9 +82,9 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // Restrict the new file to its owner if the link's target has an ACL. The ACL is not copied
-    // here, and the group bits cannot be kept either: they hold the ACL mask, which may grant more
-    // than the group had.
+    // The ACL of the link's target is not copied in this case, so restrict the new file to its
+    // owner. Keeping the group bits could widen access, because on a file with an ACL they hold the
+    // ACL mask.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -109,7 +109,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
     Ok((attributes, Some(ExtendedAttributes::default())))
 }
 
-/// Returns the canonical path of a target, or of the nearest directory above it that exists.
+/// Returns the canonical path of `target`. If it does not exist, returns that of its nearest
+/// existing ancestor.
 fn resolve(target: &Path) -> io::Result<PathBuf> {
     match (target.canonicalize(), target.parent()) {
         (Err(error), Some(parent)) if error.kind() == ErrorKind::NotFound => resolve(parent),
@@ -117,8 +118,10 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the ancestor directories of `target` that other users may not search. Skips `directory`
-/// and its ancestors, because they also protect the new file that replaces the link.
+/// Lists the directories above a symlink's `target` that lack execute permission for other users.
+///
+/// `directory` is where a new file will replace the symlink. It and its ancestors are skipped,
+/// because they restrict access to the new file too.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

@@ -1,7 +1,14 @@
 //! State hooks, which render files from keys and run one command for any number of changes.
 //!
-//! `run` has the main loop of one hook, `plan` has its settings, and `schedule` decides when it
-//! acts. A change then passes through these modules:
+//! These modules control a hook:
+//!
+//! - `run` has the main loop.
+//! - `plan` has the hook's settings.
+//! - `schedule` decides when the hook acts.
+//! - `versions` handles edits to a hook that is defined in a key.
+//! - `commands` supports one-off commands such as `etcdctl hook write`.
+//!
+//! A change passes through these modules:
 //!
 //! 1. `keys` provides a consistent snapshot of the hook's keys.
 //! 2. `rendering` turns that snapshot into file contents, using the engine in `template`.
@@ -9,11 +16,8 @@
 //!    after a failure.
 //! 4. `storage` records the result in the state directory.
 //!
-//! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. It also saves its
-//! progress between steps.
-//!
-//! `versions` handles new versions of a hook that is defined in a key. `commands` supports one-off
-//! commands such as `etcdctl hook write`.
+//! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. A guarded hook
+//! also saves its progress between steps.
 
 mod commands;
 mod deploy;

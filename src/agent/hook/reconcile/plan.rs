@@ -34,17 +34,17 @@ pub(super) const BALANCER_WARNING: &str = "it follows announced services and has
 #[derive(Clone, Debug)]
 pub(crate) struct StatePlan {
     pub(crate) name: String,
-    /// The first watched key, which the state file records.
+    /// The hook's first watched key. It is also saved in the state file.
     pub(crate) subject: Subject,
-    /// The key that identifies the rollout, normally the same as `subject`. If the hook's
-    /// definition was edited and the previous definition had `rollout`, this is the previous
-    /// definition's key.
+    /// The watched key that identifies the hook's rollout; normally `subject`. An edited hook
+    /// definition keeps the previous definition's key here, if the previous definition had
+    /// `rollout`.
     pub(super) rollout_subject: Subject,
     /// The plan of the last successful hook version. Set only if the hook is defined in a key, and
     /// that definition has changed since.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether the hook was started because its defining key changed. All hosts then start the hook simultaneously,
-    /// so even its first run needs a rollout turn.
+    /// Whether the hook was started by a change to the key that stores its definition. All hosts
+    /// see that change at once, so even the hook's first run must wait for a rollout turn.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -153,8 +153,8 @@ impl StatePlan {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether the hook is a *follower*: when a service announcer changes a key that the
-    /// hook watches, the announcer waits for the hook to apply the change.
+    /// Returns whether announcers wait for this hook to apply changes of their keys, as they do for
+    /// a load balancer's hook. Such a hook is called a *follower*.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
@@ -233,8 +233,8 @@ impl StatePlan {
         self.state.with_extension(RETRY)
     }
 
-    /// Returns a digest that identifies an attempt to apply a change. It combines `rendered`, the
-    /// digest of the rendering, with the settings that affect success, such as the command and
+    /// Returns a digest that identifies an attempt to apply a change. It covers the rendered output
+    /// (`rendered` is its digest) and the settings that affect success, such as the command and
     /// `verify`.
     pub(super) fn digest_try(&self, rendered: &str) -> String {
         let mut parts = vec![rendered.as_bytes().to_vec()];
@@ -310,8 +310,8 @@ impl StatePlan {
     /// hook's source files and the marker files of `hook retry` and `hook accept`.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
-            // Resolve symbolic links, because reading a template follows them. Writing a `dest`
-            // does not.
+            // Resolve a symlinked template, so that an edit of the link's target is detected.
+            // Output paths are not resolved, because writing a file does not follow symlinks.
             TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
             TemplateText::Inline(_) | TemplateText::Key(_) => None,
         });
@@ -369,8 +369,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns the paths whose parent directories must exist: `dest`, and a file in `check_dir` if
-    /// that is set.
+    /// Returns the paths at which the hook creates files: `dest`, and a temporary file in
+    /// `check_dir` if that is set. Their parent directories must exist.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

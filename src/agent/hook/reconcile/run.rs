@@ -57,8 +57,7 @@ struct Run {
     claims: Rc<OnceCell<Vec<File>>>,
     /// The content of the state file when the hook started.
     record: RenderRecord,
-    /// The metadata of the hook's files when they were last compared with the rendering. It is used
-    /// to detect changes by other programs.
+    /// The metadata of the hook's files at the last check, used to detect edits by other programs.
     signature: Signature,
     /// The rendering task, which returns `None` if the hook is stopping.
     work: JoinSet<Option<Prepared>>,
@@ -66,13 +65,13 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The sequence number of the cluster's latest request to reread the hook file and keys. The
-    /// `guard` task updates it.
+    /// The number of the latest request, made for example by `rollout wait`, that this hook reread
+    /// its hook file and keys. The `guard` task receives it from the cluster.
     probe: watch::Sender<u64>,
 }
 
-/// Keeps the files of a hook up to date, until the shutdown or a failure that stops the hook. Returns the exit
-/// code: 0 unless a failure stopped it.
+/// Keeps a hook's files up to date, until shutdown or a fatal failure. Returns the exit code, which
+/// is 0 after a shutdown.
 ///
 /// # Errors
 ///
@@ -180,8 +179,9 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Returns the initial value of the status from which announcers learn whether this hook has
-/// applied their key changes. Returns `None` if announcers do not wait for this hook.
+/// Creates the status in which this hook reports which service announcements it has applied.
+/// Announcers wait on that status, for example until a load balancer has removed their service.
+/// Returns `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     if !plan.is_follower() {
         return None;
@@ -209,8 +209,8 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Wait for a running command to end before rendering, because the result could be stale
-            // by then. A hook with `verify`, rollback or `rollout` renders without waiting.
+            // Do not render while the hook's command is running, because the keys may change again
+            // before the command ends. Hooks with `verify`, rollback or `rollout` do not wait.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -347,9 +347,10 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Discard the rendering if the hook's stored definition has changed. Keep it if the
-                // hook is paused (`hold`), because `Guard` learns of the pause from the rendering.
-                // `Guard` then only restores lost files.
+                // Discard the rendered files if they come from an outdated definition of the hook.
+                // Make an exception if the hook must pause (`hold`), because `prepared` carries
+                // that signal to the task that applies files. While paused, that task only restores
+                // lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
                 if prepared.is_outdated && prepared.hold.is_none() {
@@ -358,8 +359,8 @@ impl Run {
                 }
 
                 self.show_warnings(&prepared);
-                // Schedule another rendering after an error, because the task that applies the
-                // files never renders them again on its own.
+                // Schedule a retry if rendering failed. The `guard` task, which receives the
+                // result, does not retry rendering by itself.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
                 } else {
@@ -368,8 +369,8 @@ impl Run {
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Do not exit during a shutdown, because the task that applies the files may still be
-            // running.
+            // Rendering ended without a result. Exit with code 1, unless the hook is already
+            // stopping: then the task that applies the files must be allowed to finish.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
                 // Exit with an error, because the task panicked or was aborted, which should never
@@ -452,8 +453,9 @@ impl Run {
         self.seen = state;
     }
 
-    /// Advances the index that the hook reports as applied past changes to keys that it may not
-    /// read. The hook gets no events for those changes. Must not be called during a rendering.
+    /// Reports changes to unreadable keys as applied. The hook gets no events for keys that it may
+    /// not read, so its applied index would otherwise fall behind. Must not be called during a
+    /// rendering.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;
@@ -473,18 +475,19 @@ impl Run {
         });
     }
 
-    /// Corrects the index that the hook reports as applied, after a skipped event or a restarted
-    /// watch.
+    /// Keeps the applied index in the hook's status accurate. It can become wrong when the watch
+    /// restarts, or when an event is dropped because the keys were just reread.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // Render again if an event was skipped because a newer listing already included it. An announcer may be waiting
-        // for the hook to confirm that event's index, even if the write changed no value.
+        // An event is skipped if a reread of the keys has already picked up its change. Render
+        // again anyway, so that the hook reports the event's index as applied. An announcer may be
+        // waiting for that index, even if its write changed no value.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());
         }
 
-        // Reset the index that this hook reports as applied if the store's index has gone
-        // backwards, as it can after a restore from a backup.
+        // The store's index can go backwards after a restore from a backup. Reset the hook's
+        // reported progress in that case, because it refers to the old indexes.
         if state.start != self.seen.start && rendered > Some(state.start) {
             self.notify.update(&self.plan.name, |status| {
                 if let Some(follower) = &mut status.follower {

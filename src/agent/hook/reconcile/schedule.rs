@@ -12,10 +12,9 @@ use crate::util::backoff::Backoff;
 /// The delay before the first retry. It doubles with each further retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The longest delay before a retry.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// The debounce times of a state-based hook.
+/// The debounce times of a state hook, from its `wait` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Wait {
     /// The quiet period that must follow the last change before the hook acts.
@@ -33,7 +32,7 @@ impl Default for Wait {
     }
 }
 
-/// The debounce times of the changes that the hook has yet to apply.
+/// The debounce state of pending key changes: when the first one arrived, and when to apply them.
 #[derive(Clone, Copy, Debug)]
 struct Changed {
     first: Instant,
@@ -43,7 +42,7 @@ struct Changed {
 /// A failed attempt that is waiting for its retry.
 #[derive(Clone, Debug)]
 struct Failed {
-    /// The digest of the rendering that failed.
+    /// The digest of the rendered files that could not be applied, or of the rendering error.
     digest: String,
     tries: u32,
     retry_at: Instant,
@@ -97,7 +96,7 @@ impl Schedule {
         changed.into_iter().chain(retry).min()
     }
 
-    /// Returns whether an attempt is due, and if so clears the pending changes.
+    /// Returns whether the hook is due to render. If so, also resets the debounce state.
     pub(super) fn begin(&mut self, now: Instant) -> bool {
         let is_due = self.due_at().is_some_and(|due| due <= now);
         if is_due {

@@ -1,9 +1,10 @@
-//! Handles edits to a hook that is defined in a key. Three versions may then differ: the running
-//! version, the version in the key, and the last successful version.
+//! Handles edits to a hook whose definition is stored in a key.
 //!
-//! The hook reads its defining key together with its other keys, and acts only while the stored
-//! definition matches the running version. Until a new version has succeeded here, the host stays
-//! in the previous version's rollout, and a rollback runs the previous version's commands.
+//! The hook reads its definition together with its other keys. It acts only while the stored
+//! definition matches the one that it is running.
+//!
+//! Until an edited definition has succeeded on this host, the last successful definition still
+//! determines which rollout the host belongs to, and which commands a rollback runs.
 
 use std::sync::Arc;
 
@@ -24,13 +25,13 @@ pub(super) enum UntriedSteps {
     None,
     /// The `check` commands and `verify`, which do not disrupt the service.
     Checks,
-    /// The checks, the command and `verify`.
+    /// All steps: the `check` commands, the hook's `command`, and `verify`.
     Command,
 }
 
 impl StatePlan {
-    /// Returns the keys to watch: the hook's configured keys, and the key that stores the hook's
-    /// definition if the configured keys do not cover it.
+    /// Returns the keys to watch. These are the hook's configured keys and, for a hook that is
+    /// defined in a key, that key too.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -51,18 +52,18 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether the key that stores the hook's definition may now hold a newer version.
+    /// Returns whether the hook's definition in the cluster may have changed unnoticed.
     ///
-    /// This matters only if the host has lost read access to that key, and so no longer watches it.
-    /// Returns false for all other hooks.
+    /// This is only possible if the host has lost read access to the defining key, and so no longer
+    /// watches that key. Returns false for all other hooks.
     pub(super) async fn may_be_replaced(&self, client: &Client) -> bool {
         let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
             return false;
         };
 
-        // Assume that the key holds a newer definition if the running definition has never
-        // succeeded on this host. It may have failed on other hosts and been reverted without this
-        // host seeing that.
+        // Treat the running definition as outdated if it has never succeeded on this host. It may
+        // have failed on other hosts and been reverted, which this host cannot see without access
+        // to the key.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
@@ -124,8 +125,9 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether a new hook version has succeeded, and must now restart to drop the `rollout`
-    /// and rollback settings that it inherited from the previous version.
+    /// Returns whether the hook must restart because its edited definition has now succeeded. Until
+    /// that success, the hook runs with the rollout and rollback settings of the previous
+    /// definition.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back

@@ -21,7 +21,6 @@ use crate::util::user_file;
 
 const EXTENSION: &str = ".yaml";
 
-/// The write permission bits for group and others.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// The sticky bit. In a sticky directory, such as `/tmp`, users cannot rename each other's entries.
@@ -48,10 +47,9 @@ enum Cause {
     Unreadable(io::Error),
     #[error("not a regular file")]
     NotRegular,
-    /// The path is owned by this untrusted user ID.
+    /// The path's owner is neither root nor the current user. Holds the owner's user ID.
     #[error("owned by user {0} (must be owned by {allowed})", allowed = if geteuid().is_root() { "root" } else { "root or you" })]
     Owner(u32),
-    /// The path has this mode, which lets other users write to it.
     #[error("writable by other users, mode {0:04o} (must be writable by its owner only)")]
     Mode(u32),
     #[error("not a valid hook")]
@@ -75,12 +73,14 @@ impl fmt::Display for HookError {
 }
 
 impl HookDirectory {
-    /// Reads the names of the hooks. Files without the extension `.yaml` and hidden files are ignored.
+    /// Opens a hook directory, and reads the names of its hooks. Hidden files and files without the
+    /// extension `.yaml` are ignored.
     ///
     /// # Errors
     ///
-    /// The directory cannot be read; it or a directory above belongs to a user other than root and the caller, or is
-    /// writable by other users.
+    /// - The directory cannot be read.
+    /// - It or an ancestor is owned by someone other than root or the current user, or is writable
+    ///   by other users.
     pub(crate) fn open(path: &Path) -> Result<Self, HookError> {
         check_parents(path)?;
         let names = read_names(path).map_err(|cause| HookError {
@@ -129,7 +129,8 @@ impl HookDirectory {
 
     /// Returns whether `directory` has a file for the named hook, valid or not.
     pub(crate) fn has_file(directory: &Path, name: &str) -> bool {
-        // Assume that the file exists if the directory is unreadable, so that a crashed hook does not look removed.
+        // If the directory is unreadable, assume that the file exists. Returning false would make
+        // callers treat the hook as removed.
         let path = directory.join(format!("{name}{EXTENSION}"));
         path.try_exists().unwrap_or(true)
     }
@@ -179,8 +180,9 @@ impl HookDirectory {
     ///
     /// # Errors
     ///
-    /// The file cannot be read, is not a regular file, is longer than 1 MiB, is not UTF-8, belongs to a user
-    /// other than root and the caller, is writable by other users, or has content with [`Problem`]s.
+    /// - The file is unreadable, not a regular file, larger than 1 MiB, or not UTF-8.
+    /// - The file's owner is neither root nor the current user, or other users can write to it.
+    /// - The content has [`Problem`]s.
     pub(crate) fn read(&self, name: &str) -> Result<Hook, HookError> {
         if let Some(hook) = self.key_hooks.get(name) {
             return Ok(hook.clone());

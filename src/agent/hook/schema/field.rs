@@ -100,7 +100,7 @@ pub(super) fn as_str(node: &Node) -> Option<&str> {
     node.scalar().filter(|_| is_string)
 }
 
-/// Returns a string that is not empty and has no NUL.
+/// Returns the node's string, or `None` if the node is not a string, is empty, or contains a NUL.
 pub(super) fn as_name(node: &Node) -> Option<&str> {
     as_str(node).filter(|name| !name.is_empty() && !name.contains('\0'))
 }
@@ -115,7 +115,8 @@ fn as_word(node: &Node) -> Option<String> {
     text.map(String::from)
 }
 
-/// Reads a duration with a unit, or a bare number in units of `1 / per_second` seconds.
+/// Reads a duration with a unit, or a bare number. `per_second` sets the unit of a bare number: 1
+/// for seconds, or 1000 for milliseconds.
 fn as_duration(node: &Node, per_second: f64) -> Option<Duration> {
     let length = match as_number(node) {
         Some(number) => Duration::try_from_secs_f64(number.as_f64()? / per_second).ok(),

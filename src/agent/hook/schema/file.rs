@@ -53,7 +53,7 @@ pub struct Hook {
     /// The maximum number of commands that run at once; at least 1.
     pub(crate) concurrency: u16,
     pub(crate) templates: Vec<Template>,
-    /// Whether the command runs once for all changes together.
+    /// Whether the command runs once per batch of changes, instead of once per change.
     pub(crate) once: bool,
     pub(crate) wait: Wait,
     /// Warnings about valid settings that are probably mistakes.
@@ -75,10 +75,11 @@ pub(crate) struct KeySource {
     pub(crate) text: String,
 }
 
-/// Keep this output stable across releases, because rollouts identify a hook's definition by a
-/// digest of the output. A different output would make an upgrade look like an edit of the hook,
-/// and would resume a halted rollout. Settings added after 0.3.0 are therefore printed only if they
-/// are used.
+/// Prints settings that were added after 0.3.0 only if they are used, so that the output stays the
+/// same across releases.
+///
+/// Rollouts identify a hook's definition by a digest of this output. If an upgrade changed the
+/// output, the hook would appear edited, and a halted rollout would resume.
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -195,7 +196,7 @@ impl Hook {
 pub struct Problem {
     /// The 1-based line number, or `None` if the problem concerns the whole file.
     pub line: Option<usize>,
-    /// The cause of the error, without its position.
+    /// The kind of mistake, such as invalid YAML or an unknown setting.
     pub kind: ProblemKind,
 }
 
@@ -208,7 +209,7 @@ pub enum ProblemKind {
     NotAMapping,
     /// The text is not valid YAML. Holds the parser's error message.
     Yaml(String),
-    /// The schema has no such key.
+    /// The hook file contains an unknown setting, for example because of a typo.
     UnknownKey {
         /// The key as it is written in the file.
         name: String,
@@ -278,8 +279,8 @@ impl fmt::Display for Problem {
 ///
 /// # Errors
 ///
-/// All problems, in the order of their lines: the text is empty, not YAML, or not a mapping; a key is not
-/// part of the schema; a required key is missing; a value is of the wrong type or out of range.
+/// Returns every problem found, sorted by line. Examples are invalid YAML, an unknown or missing
+/// setting, and a value of the wrong type or out of range.
 pub fn parse(text: &str) -> Result<Hook, Vec<Problem>> {
     from_node(&read_mapping(text)?)
 }

@@ -57,7 +57,8 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
         });
     }
 
-    // Reject local templates, so that a pull request rendered in CI cannot read the CI machine's files.
+    // Reject templates that name a local `source` file. A hook in a pull request could otherwise
+    // read the CI machine's files when CI renders it.
     let mut templates = mapping
         .get("templates")
         .into_iter()

@@ -30,13 +30,13 @@ pub(crate) enum Shape {
     Number,
     /// Permissions of a file, in octal.
     Mode,
-    /// A list of words, or one line for a shell.
+    /// A command, given as a list of arguments or as a shell command line.
     Command,
     /// A mapping from arbitrary names to strings.
     Variables,
-    /// A mapping with these keys.
+    /// A nested mapping. Holds the name and shape of each allowed setting.
     Group(&'static [(&'static str, Shape)]),
-    /// A list of mappings with [`TEMPLATE_ITEM_KEYS`].
+    /// A list of template definitions, each a mapping with the settings in [`TEMPLATE_ITEM_KEYS`].
     Templates,
 }
 

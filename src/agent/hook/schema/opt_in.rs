@@ -14,7 +14,7 @@ use crate::fleet::hook_keys::{HookPrefixes, SOURCE_NAME};
 /// loads hooks.
 pub(crate) const OPT_IN_FILE: &str = SOURCE_NAME;
 
-/// An example of a valid opt-in file, for error messages.
+/// An example of a valid `hooks-from` file, for error messages.
 const EXAMPLE: &str = "`prefixes: [/hooks/all, /hooks/web]`";
 
 /// An error in the `hooks-from` opt-in file. Each `usize` field is a line number.
@@ -31,7 +31,8 @@ pub(crate) enum OptInError {
 }
 
 impl OptInError {
-    /// Formats the error, omitting the line number of an invalid value. Used for generated files, which the user never sees.
+    /// Formats the error without the line number of an invalid value. Use this for generated YAML,
+    /// whose line numbers mean nothing to the user.
     pub(crate) fn describe_without_line(&self) -> String {
         if let Self::Value(_, expected, found) = self {
             format!("expected {expected}, found {found}")

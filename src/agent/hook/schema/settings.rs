@@ -20,7 +20,7 @@ pub(crate) struct FileSettings {
     pub(crate) vars: Vec<VarsKey>,
     /// Whether a type mistake in a template is an error.
     pub(crate) is_strict: bool,
-    /// The command that must pass with all new files in place.
+    /// The command that validates the new files together, once they are all in place.
     pub(crate) check: Option<Vec<String>>,
     pub(crate) drift: OnDrift,
 }
@@ -52,7 +52,8 @@ impl VarsKey {
     }
 }
 
-/// Reads the value of `vars`, which is one key or a list. The hook must watch each key.
+/// Parses the `vars` setting, which is a key or a list of keys. Fails if the hook does not watch
+/// one of them.
 pub(super) fn vars(node: &Node, subjects: &[Subject]) -> Result<Vec<VarsKey>, Expected> {
     let Value::List(items) = &node.value else {
         return Ok(vec![vars_key(node, subjects)?]);
@@ -85,8 +86,8 @@ fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
         return expected(PLAIN, node);
     }
 
-    // Require the hook to watch this key. Ignore watched keys that contain `${host}`, because the
-    // placeholder is not expanded in the hook's `key` setting.
+    // Require the `vars` key to be at or below one of the hook's watched keys. Skip watched keys
+    // that contain `${host}`, because that placeholder is expanded in `vars` but not in `key`.
     let watched = subjects
         .iter()
         .filter(|subject| !subject.key.contains(HOST))

@@ -49,8 +49,8 @@ impl StoredHook {
     }
 }
 
-/// Returns the saved copies of the hooks defined in keys, from the `state` directory. Omits a hook
-/// if the `hooks-from` opt-in file in `directory` no longer lists its prefix.
+/// Reads the hooks that are defined in keys from their local copies in the `state` directory.
+/// Returns only hooks whose prefix is still listed in the `hooks-from` file in `directory`.
 pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,
@@ -87,7 +87,7 @@ pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, SourceEr
     }
 }
 
-/// Replaces `hooks-from.json` with `hooks`, and syncs it to disk.
+/// Saves `hooks` durably in `hooks-from.json`, or removes that file if there are no hooks.
 pub(in crate::agent::hook) fn save(state: &Path, hooks: &StoredHooks) -> io::Result<()> {
     if hooks.is_empty() {
         return atomic_file::remove_if_exists(&to_path(state));

@@ -17,7 +17,7 @@ const SOURCE_KEY: &str = "source-key";
 /// The description of a valid template, for error messages.
 const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `source-key`, and perhaps `syntax`, `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
 
-/// A file that is rendered from a template.
+/// One item of a hook's `templates` setting: a template, and the file to render it to.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Template {
     pub(crate) text: TemplateText,
@@ -35,8 +35,9 @@ pub(crate) struct Template {
     pub(crate) syntax: Syntax,
 }
 
-/// Omits `syntax` if it has its default value. The `Debug` output is hashed into the hook's digest,
-/// which must not change in an upgrade from 0.3.0, a release without `syntax`.
+/// Omits `syntax` if it has its default value, so that the output is the same as in release 0.3.0,
+/// which had no such field. The hook's digest is computed from this output, and an upgrade must not
+/// change the digest.
 impl fmt::Debug for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -67,7 +68,6 @@ impl fmt::Debug for Template {
     }
 }
 
-/// The dialect of a template.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Syntax {
     #[default]

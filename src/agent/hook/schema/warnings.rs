@@ -5,8 +5,9 @@ use super::file::Hook;
 impl Hook {
     /// Returns all warnings about the hook.
     ///
-    /// Add new kinds of warning to this function, not to the `warnings` field. That field is part
-    /// of the hook's digest, which must stay stable across releases.
+    /// Add new kinds of warning here, not to the `warnings` field. The field is hashed into the
+    /// hook's digest, so a new warning there would make an unchanged hook look edited after an
+    /// upgrade.
     pub(crate) fn list_warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.warnings.iter().copied().map(String::from).collect();
 

@@ -23,7 +23,8 @@ pub(super) struct Snapshot {
 
 pub(super) type Fetched = Result<Snapshot, HookKeysError>;
 
-/// A handle to the task that reads the hook keys. Dropping the handle aborts the task.
+/// A handle to the task that reads hook definitions from the cluster's keys. Dropping the handle
+/// aborts the task.
 pub(super) struct Fetcher {
     pub(super) results: mpsc::Receiver<Fetched>,
     task: JoinHandle<()>,

@@ -1,9 +1,11 @@
 //! Implements `hooks-from`, which loads hook definitions from the keys below configured prefixes.
 //! These hooks run in addition to the local hook files.
 //!
-//! `fetcher` reads the keys, and `selection` decides which hooks to run. Each definition is saved
-//! to disk before its hook starts, and kept until the hook has ended. The hook can therefore still
-//! roll back after a crash.
+//! - `fetcher` reads the keys.
+//! - `selection` decides which hooks to run.
+//!
+//! Each definition is saved to disk before its hook starts, and kept until the hook has ended. The
+//! hook can therefore still roll back after a crash.
 
 mod fetcher;
 mod selection;
@@ -35,13 +37,14 @@ pub(super) struct KeyHooks {
     state: PathBuf,
     client: Arc<Client>,
     print: PrintLine,
-    /// The prefixes from the last valid `hooks-from` opt-in file.
+    /// The key prefixes to load hooks from, as listed in the last valid `hooks-from` file.
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether the initial load is over, so that any new hook results from a key change.
+    /// Whether the hook definitions have been fetched more than once. If so, a newly found hook
+    /// comes from a key change rather than from the initial load.
     pub(super) is_following: bool,
-    /// The hooks to run, and the keys that were rejected.
+    /// The hook definitions that this host has accepted or rejected.
     selection: Selection,
     /// The index or revision of the keys that `selection` was made from.
     index: u64,
@@ -92,7 +95,8 @@ impl KeyHooks {
             self.follow(prefixes);
         }
 
-        // Select again even if the prefixes are unchanged, because a local hook file may have been added or removed.
+        // Choose the hooks to run again even if the prefixes are unchanged. A local hook file,
+        // which overrides a hook from a key, may have been added or removed.
         self.choose_hooks();
     }
 
@@ -123,8 +127,10 @@ impl KeyHooks {
         self.index = 0;
     }
 
-    /// Waits until the hook keys are fetched again or `recheck_at` passes, and then selects the
-    /// hooks to run. Returns whether the result of [`Self::list`] may have changed. Cancel safe.
+    /// Waits for newly fetched hook definitions or for the time `recheck_at`, and then selects the
+    /// hooks to run. Returns whether the result of [`Self::list`] may have changed.
+    ///
+    /// This method is cancel safe.
     pub(super) async fn next(&mut self) -> bool {
         let was_denied = self.is_denied();
         let Some(fetcher) = &mut self.fetcher else {
@@ -160,9 +166,9 @@ impl KeyHooks {
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
-            // Require an endpoint that proves the server's identity, even for a hook definition
-            // that is saved locally. A fake server could otherwise gain root through the values
-            // that the hook renders, for example into systemd units.
+            // Run these hooks only with an authenticated server, even if their definitions are
+            // already saved locally. An impostor could gain root by serving values that a hook
+            // renders into, for example, a systemd unit.
             let hook = if is_verified {
                 stored.parse()
             } else {
@@ -184,8 +190,8 @@ impl KeyHooks {
         Some(self.selection.hooks.get(name)?.source.label())
     }
 
-    /// Deletes the saved copies of removed hooks that have stopped running. Returns whether any
-    /// copy was deleted.
+    /// Deletes the local copy of each hook definition that was removed from the cluster, once that
+    /// hook has stopped. Returns whether any copy was deleted.
     pub(super) fn forget_ended(&mut self, is_running: impl Fn(&str) -> bool) -> bool {
         let has_ended =
             |name: &&String| !self.selection.hooks.contains_key(*name) && !is_running(name);
@@ -201,7 +207,8 @@ impl KeyHooks {
             let _ = std::fs::remove_file(self.state.join(format!("{name}.state")));
         }
 
-        // Ignore a failure to save, because the stale copies are removed again at the next start.
+        // Ignore a failure to save. The removed hooks then stay in the file on disk, but the next
+        // start removes them again.
         let _ = stored::save(&self.state, &self.saved);
         true
     }
@@ -216,7 +223,8 @@ impl KeyHooks {
             return;
         };
 
-        // Forget the hooks kept from the previous cluster once the operator has accepted the new cluster.
+        // After a cluster replacement, the host keeps the hooks that the new cluster lacks. Drop
+        // them once the operator has run `etcdctl hook accept`.
         let mut before = self.selection.hooks.clone();
         if self
             .find_hold()
@@ -286,7 +294,8 @@ impl KeyHooks {
             .or_else(|| self.save_error.clone())
     }
 
-    /// Returns why the definition now stored in the hook's key cannot replace the running definition.
+    /// Returns why the running hook `name` cannot be updated to the definition that its key now
+    /// holds, if anything prevents that.
     pub(super) fn find_obstacle(&self, name: &str) -> Option<String> {
         let mut rejected = self.selection.rejected.iter();
         if let Some(hook) = rejected.find(|hook| to_hook_name(&hook.key) == name) {
@@ -301,8 +310,8 @@ impl KeyHooks {
     /// Publishes the status of loading hooks from keys (`hooks-from`), and logs new problems.
     /// `is_settled` means that the running hooks match the loaded definitions.
     pub(super) fn report(&self, notify: &Notify, is_settled: bool) {
-        // If a local hook is named `hooks-from`, which older releases allowed, do not overwrite its
-        // status.
+        // Do not publish if a local hook is itself named `hooks-from`, because that would overwrite
+        // the hook's status. Older releases allowed that name.
         if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
             if let Some(error) = &self.opt_in_error {
                 (self.print)(None, error);

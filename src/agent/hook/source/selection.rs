@@ -1,4 +1,5 @@
-//! Choosing the hooks that a host runs, from the current keys and its previous hooks. This module does no I/O.
+//! Chooses which hooks defined in keys a host runs, based on the current keys and on the hooks that
+//! the host loaded earlier. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,9 @@ use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to
 pub(super) struct Selection {
     pub(super) hooks: StoredHooks,
     pub(super) rejected: Vec<RejectedHook>,
-    /// The hooks that keep running after the cluster was replaced, because the new cluster has no
-    /// hooks below their prefix yet.
+    /// The hooks that are kept although their definitions are missing. This happens when the
+    /// cluster was replaced, and the new cluster has no definitions below their `hooks-from` prefix
+    /// yet.
     pub(super) held: BTreeSet<String>,
 }
 
@@ -95,9 +97,11 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
         .map_err(|error| (Rejection::Invalid, error.to_string()))
 }
 
-/// Returns whether `hook` was lost when the cluster was replaced, rather than deliberately removed.
-/// That is assumed if it was loaded from the old cluster, and the new cluster has no trusted hook
-/// below the same prefix yet.
+/// Returns whether the key that defined `hook` seems to have been lost in a cluster replacement,
+/// rather than deleted on purpose. Both must hold:
+///
+/// - The hook was loaded from a different cluster.
+/// - The current cluster has no hook from a trusted author below the same prefix.
 fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
     let is_applied = |prefix: &String| {
         let mut keys = snapshot.keys.keys.iter();

@@ -1,5 +1,5 @@
-//! The status of hooks, as shown to systemd, `etcdctl hook status`, and any other reader of the status
-//! files. The only I/O is reading: status files, hook files, `/proc` and the clock.
+//! The status of hooks, as shown by `systemctl status` and `etcdctl hook status`, and as stored in
+//! the status files. This module reads files and the clock, but writes nothing.
 
 mod report;
 mod source;
@@ -38,7 +38,8 @@ pub(crate) type Statuses = BTreeMap<String, HookStatus>;
 pub(crate) struct HookStatus {
     /// The watched key, formatted for display.
     pub(crate) key: String,
-    /// The directory of the hook's file. Releases before 0.4.0 did not record it.
+    /// The directory that contains the hook's file. `None` in a status from a release older than
+    /// 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) directory: Option<PathBuf>,
     /// The key that holds the hook's definition, formatted for display. `None` for a hook defined in a local file.
@@ -66,7 +67,7 @@ pub(crate) struct HookStatus {
     /// The index up to which the hook has handled changes, or `None` until the hook first reaches
     /// the cluster.
     pub(crate) index: Option<u64>,
-    /// Whether the keys are not being watched, so that changes may be unknown.
+    /// Whether the hook currently has no working watch on its keys, and so may be missing changes.
     pub(crate) is_cut_off: bool,
     /// The error that prevents the hook from reading or watching its keys.
     pub(crate) cut_off_by: Option<String>,
@@ -75,8 +76,8 @@ pub(crate) struct HookStatus {
     pub(crate) cut_off_since: Option<u64>,
     /// The warning that the hook's etcd user may read only some of the watched keys.
     pub(crate) unreadable: Option<String>,
-    /// The warning that the hook's keys are missing, but exist in the other keyspace or with the
-    /// leading slash added or removed.
+    /// The warning that the hook's keys do not exist, but similar keys do: in the other keyspace
+    /// (v2 or v3), or with the leading slash added or removed.
     pub(crate) elsewhere: Option<String>,
     /// Warnings about names in the hook's `services` setting that matched no service during its last rollout turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -87,17 +88,17 @@ pub(crate) struct HookStatus {
     /// The Unix time, in seconds, since which the hook has had a command running. `None` if no
     /// command is running.
     pub(crate) running_since: Option<u64>,
-    /// Whether a rendering is taking long enough to be shown in the status. It stays set until a
-    /// rendering succeeds.
+    /// Whether the hook is waiting for a slow template to render. Cleared only when a rendering
+    /// succeeds.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_rendering: bool,
     /// The failure of the last attempt; none if it succeeded.
     pub(crate) failing: Option<Failing>,
-    /// The reason why the hook refuses to apply the keys of a new cluster.
+    /// Set while the hook is paused, because the cluster was replaced by one that lacks the hook's
+    /// keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Hold>,
-    /// Set while the hook refuses to apply keys, because the cluster was replaced and lacks keys
-    /// that the hook used.
+    /// The failure that made the hook restore its last good files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rolled_back: Option<String>,
     /// The failure on another host that stops this hook from applying the current keys.
@@ -123,8 +124,9 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The hook's keys and progress, if service announcers wait for this hook, as they do for a
-    /// load balancer's hook. [`HookStatus::to_follower`] fills in `is_failing`.
+    /// The hook's keys and progress, for the announcers that wait for it. Set only for a hook that
+    /// watches service announcements, such as a load balancer's. Its `is_failing` field is filled
+    /// in later, by [`HookStatus::to_follower`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys and rollout progress of a state hook. Obstacles such as a lost connection are not
@@ -172,7 +174,6 @@ pub(crate) struct Failing {
 /// The present state of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
-    /// No process runs the hook.
     NotRunning,
     /// The hook cannot reach the cluster, cannot read its keys, or has not read them yet.
     Waiting,
@@ -286,7 +287,8 @@ impl HookStatus {
         self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
     }
 
-    /// Records that the hook cannot run, so that no change of its keys counts as applied.
+    /// Records that the hook cannot start. This keeps changes to its keys from being reported as
+    /// applied.
     pub(super) fn fail_to_start(&mut self, cause: &str) {
         self.fail(cause.to_owned(), now());
 
@@ -344,7 +346,7 @@ impl HookStatus {
         reasons.into_iter().find_map(Option::clone)
     }
 
-    /// Returns a comma-separated list of the errors, delays and warnings behind the hook's condition.
+    /// Returns the errors, delays and warnings that explain the hook's status, separated by commas.
     pub(crate) fn detail(&self, now: u64) -> String {
         let mut parts = Vec::from_iter(self.cut_off_by.clone());
         parts.extend(self.held.as_ref().map(Hold::describe));
@@ -376,7 +378,8 @@ impl HookStatus {
 }
 
 impl Hold {
-    /// Returns a message that says what the new cluster lacks and how the operator can release the hook.
+    /// Explains that the hook is paused because a new cluster lacks its keys, and how the operator
+    /// can resume the hook.
     pub(super) fn describe(&self) -> String {
         let Self {
             cluster,
@@ -407,7 +410,8 @@ impl std::fmt::Display for Failing {
     }
 }
 
-/// Returns a line for each template warning and each drifted file of the hooks.
+/// Returns a line for each of the hooks' template warnings, and for each rendered file that was
+/// changed outside its hook.
 pub(crate) fn list_notices(hooks: &Statuses) -> Vec<String> {
     let mut lines = Vec::new();
     for (name, hook) in hooks {

@@ -1,11 +1,11 @@
-//! Conversion of hook statuses to items of the host's report.
+//! Converts hook statuses to entries in the status report that this host sends to the cluster.
 
 use super::{Condition, HookStatus, Statuses, now};
 use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The seconds for which a hook may be unable to read its keys before it is reported as unable to
-/// apply changes. This is long enough to outlast a leader election.
+/// The time, in seconds, that a hook may go without access to its keys before this is reported as a
+/// fault that blocks changes. It is long enough to outlast a leader election.
 const CUT_OFF_MAX: u64 = 10;
 
 /// Converts each hook's status to an item of this host's report.
@@ -50,8 +50,9 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
 }
 
 impl HookStatus {
-    /// Returns the hook's progress for the service announcers that wait for it.
-    /// Returns `None` if announcers do not wait for this hook, or if it was stopped deliberately.
+    /// Returns the progress report that tells announcers whether this hook has applied a change of
+    /// their keys. Returns `None` if announcers do not wait for this hook, or if the hook was
+    /// stopped deliberately.
     pub(in crate::agent::hook) fn to_follower(&self, now: u64) -> Option<FollowerFacts> {
         let facts = self.follower.clone()?;
         if self.process.is_none() && !self.should_run {

@@ -18,9 +18,8 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether this is the status of `hooks-from`, which loads hooks from keys, and the
-    /// loading has failed for any hook. A hook that is overridden by a local hook of the same name
-    /// does not count as failed.
+    /// Returns whether loading hooks from keys has failed. Only the special `hooks-from` status can
+    /// return true. A hook that is overridden by a local hook of the same name is not a failure.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -36,8 +35,8 @@ impl HookStatus {
         self.is_outdated && self.source_obstacle.is_some()
     }
 
-    /// Describes the host's problems with loading hooks from keys. For a hook that is paused
-    /// because its new definition is unusable, describes that problem instead.
+    /// Describes why this hook's new definition is unusable, if that has paused the hook.
+    /// Otherwise, describes the host's problems with loading hook definitions from keys, if any.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
             let obstacle = self.source_obstacle.as_ref()?;
@@ -54,7 +53,8 @@ impl HookStatus {
         Some(problems.join("; "))
     }
 
-    /// Returns whether `directory` still configures the hook, through a local file or the `hooks-from` opt-in file.
+    /// Returns whether the hook is still configured in `directory`. A local hook needs its file
+    /// there. A hook that is stored in a key needs its prefix listed in the `hooks-from` file.
     pub(super) fn is_configured(&self, directory: &Path, name: &str) -> bool {
         if self.source.is_none() && self.hooks_from.is_none() {
             return HookDirectory::has_file(directory, name);
@@ -70,9 +70,10 @@ impl HookStatus {
         }
     }
 
-    /// Builds the host report's item for `hooks-from`, which loads hooks from keys. If that loader
-    /// is stopped, on hold or disconnected, returns the generic status item `plain` with `source`
-    /// attached.
+    /// Builds the status item that tells how loading hooks from keys (`hooks-from`) is going.
+    ///
+    /// The item is normally derived from `source`. While loading is stopped, on hold or
+    /// disconnected, the item keeps the state in `plain`, and only attaches `source`.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

@@ -1,7 +1,11 @@
-//! Decides when a hook asks for its turn, applies a change, rolls back and reports. The caller passes in the current time.
+//! Decides when a hook asks for its turn, applies a change, rolls back and reports. The caller
+//! passes in the current time.
 //!
-//! Two ordering rules make a crash harmless. The host persists the start of a change after it gets the turn and before it
-//! touches a file. It releases the turn only after it has persisted the end of the change.
+//! Two ordering rules make a crash harmless:
+//!
+//! - After getting the turn, the host records on disk that the change has started. Only then does
+//!   it touch a file.
+//! - The host records on disk that the change has ended before it releases the turn.
 
 mod protocol;
 mod queries;
@@ -21,18 +25,20 @@ use crate::fleet::rollout::{
 /// that host may be down.
 pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 
-/// The interval for resending the last request, in case a restore has lost it or a watch has missed an update.
+/// The interval for resending the hook's last rollout request. Resending recovers from a cluster
+/// restore that lost the request, and from a missed status update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The hook settings that affect the rollout state machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
-    /// The number of hosts that may change at once. `None` without `rollout`, in which case the host does not coordinate.
+    /// The number of hosts that may apply a change at once. `None` if the hook has no `rollout`
+    /// setting, and so does not take turns.
     pub(crate) at_once: Option<u32>,
     pub(crate) recursive: bool,
 }
 
-/// The desired state of a host, and how the files on its disk compare with it.
+/// The version of the keys that a host should apply, and the current state of its files.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) view: View,
@@ -85,8 +91,8 @@ pub(crate) enum Action {
     Save(Progress),
     /// Send this request, then call [`Machine::responded`], even if the request fails.
     Send(Request),
-    /// Install the target's files, run the command and verify, even if no file differs. Then call
-    /// [`Machine::applied`].
+    /// Install the newly rendered files, and run the hook's command and `verify`, even if no file
+    /// has changed. Then call [`Machine::applied`].
     Apply,
     /// Restore the last known-good files, run the command and verify. Then call [`Machine::rolled_back`].
     RollBack,
@@ -112,7 +118,8 @@ pub(crate) enum Outcome {
     Superseded,
 }
 
-/// The host's side of a rollout.
+/// The state machine that decides when a hook on this host requests a turn, applies a change or
+/// rolls back.
 #[derive(Debug)]
 pub(crate) struct Machine {
     options: Options,
@@ -123,15 +130,16 @@ pub(crate) struct Machine {
     save_error: Option<String>,
     /// The progress to restore if the pending change is cancelled before it is applied.
     before: Option<Progress>,
-    /// The last successfully applied version of the keys, until it is reported to the cluster. It
-    /// must be reported even if the keys have changed again, because the report releases the turn.
+    /// A version of the keys whose success has yet to be reported to the cluster. The report
+    /// releases the turn, so it must be sent even if the keys have changed again.
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The number of the latest `rollout wait` request that this hook has confirmed to the cluster.
+    /// The ID of the latest request to reread the keys that this hook has acknowledged. `etcdctl
+    /// rollout wait` makes these requests.
     confirmed: u64,
     news: Option<QueueStatus>,
     seen: u64,
@@ -139,7 +147,8 @@ pub(crate) struct Machine {
     sent: Option<RolloutStep>,
     /// The last report that the cluster has accepted, and the time at which to resend it.
     reported: Option<(RolloutStep, Instant)>,
-    /// The reason why the last request for a turn was refused, and the time of the first refusal of that kind.
+    /// The reason why the last request for a turn was refused, and the time at which this kind of
+    /// reason first appeared.
     obstacle: Option<(Obstacle, Instant)>,
     /// The detailed reason why the last request for a turn was refused. Available from cluster version 6 on.
     blocker: Option<ListedBlocker>,
@@ -202,8 +211,10 @@ impl Machine {
         }
     }
 
-    /// Sets the state that the host should reach. Do not call this while an action is running:
-    /// `target` says whether the files on disk are current, and the action may change them.
+    /// Sets the state that the host should reach.
+    ///
+    /// Do not call this while an action is running. The action may change the files on disk, which
+    /// would invalidate what `target` says about them.
     pub(crate) fn observe(&mut self, target: Target) {
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
@@ -228,9 +239,11 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Discards the pending rendering while the hook is paused because its cluster was replaced. In
-    /// a rollout, the host then reports that it has applied no keys, unless it has an unfinished
-    /// change.
+    /// Discards the files that were waiting to be applied. Called when the hook is paused because
+    /// its cluster was replaced.
+    ///
+    /// If the hook takes part in a rollout and has no unfinished change, the host then reports that
+    /// it has applied no keys.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
@@ -245,14 +258,16 @@ impl Machine {
         });
     }
 
-    /// Resets the retry backoff. Without `rollout`, this also retries a change that was rolled back.
+    /// Resets the retry backoff. If the hook has no `rollout` setting, also retries a change that
+    /// was rolled back.
     pub(crate) fn retry(&mut self) {
         self.applying = Timer::default();
         self.rolling_back = Timer::default();
         self.is_retry_ordered = true;
     }
 
-    /// Repeats a completed rollback, because another program has changed the files since.
+    /// Schedules a completed rollback to run again. Call this if another program has changed the
+    /// restored files.
     ///
     /// Does nothing if the hook sets `rollout`, because the host no longer has a turn.
     pub(crate) fn repair_rollback(&mut self) {
@@ -268,11 +283,11 @@ impl Machine {
         }
     }
 
-    /// Schedules the rollback of a change that a crash interrupted, if the keys cannot be read now.
-    /// This recovers from a change that has disconnected the host from the cluster. The change is
-    /// retried later.
+    /// Schedules a rollback if a crash interrupted a change and the keys cannot be read now. The
+    /// change itself may have cut the host off from the cluster. It is retried later.
     ///
-    /// Does nothing if the hook sets `rollout`, because an operator may have released the turn.
+    /// Does nothing if the hook sets `rollout`. Such a host must hold its turn to roll back, and an
+    /// operator may have revoked the turn meanwhile.
     pub(crate) fn undo_interrupted(&mut self) {
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
@@ -327,9 +342,11 @@ impl Machine {
         }
 
         let is_broken = matches!(self.progress, Progress::Failed { .. });
-        // Wait until the progress is saved. A full disk could block that indefinitely, so continue
-        // in two cases: to report and roll back a failed change, and to release the turn for a
-        // change that cannot begin.
+        // Do nothing else until the progress is on disk. There are two exceptions, because saving
+        // may never succeed on a full disk:
+        //
+        // - A failed change must still be reported and rolled back.
+        // - A host that cannot begin the change must still release its turn.
         if !is_saved && !is_broken && self.inability.is_none() {
             return None;
         }
@@ -387,9 +404,11 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the hook may retry because it has never succeeded on this host. This
-    /// requires cluster version 5 or later, which is the case if the cluster has sent a queue
-    /// status (`news`).
+    /// Returns whether the hook has never succeeded on this host, and the cluster lets such hooks
+    /// retry.
+    ///
+    /// Retries need cluster version 5 or later. Only those clusters send `news`, so its presence
+    /// serves as the version check.
     fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.news.is_some()
     }
@@ -413,9 +432,9 @@ impl Machine {
             return;
         };
 
-        // When retrying a hook that has never succeeded, allow a rollback if the previous attempt
-        // allowed one. `target.can_roll_back` is unreliable here, because the failed attempt may
-        // have stopped a service that was working before.
+        // A hook's first run can be rolled back if its service was running beforehand. A failed
+        // attempt may have stopped that service, which clears `target.can_roll_back`. On a retry,
+        // therefore keep the earlier attempt's value.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress
@@ -436,8 +455,8 @@ impl Machine {
         self.is_retry_ordered = false;
     }
 
-    /// Undoes [`Machine::begin`] by restoring the earlier `progress`. Does nothing once the change
-    /// has been applied.
+    /// Cancels a change that has begun but is not applied yet, by restoring the `progress` from
+    /// before [`Machine::begin`].
     fn cancel(&mut self) {
         if let Some(before) = self.before.take() {
             self.progress = before;
@@ -487,8 +506,8 @@ impl Machine {
             }
             Outcome::Superseded => return,
             Outcome::Postponed(reason) => {
-                // Release the turn by setting `inability`, which is then reported to the cluster.
-                // Keep the turn if an earlier change is unfinished, because that change still needs
+                // Give up the turn by setting `inability`, which tells the cluster that this host
+                // cannot begin a change. Keep the turn if an earlier, unfinished change still needs
                 // it.
                 if before.unfinished().is_none() {
                     self.inability = Some(reason);

@@ -32,7 +32,8 @@ impl Machine {
         self.facts = facts;
     }
 
-    /// Returns this host's last known queue status. `None` before the first response, and below cluster version 5.
+    /// Returns this host's last known status in the queue for turns. Returns `None` until the
+    /// cluster has responded, and always below cluster version 5.
     pub(crate) fn news(&self) -> Option<&QueueStatus> {
         self.news.as_ref()
     }
@@ -86,7 +87,8 @@ impl Machine {
         }
     }
 
-    /// Stores the queue status, and returns whether it differs from a previously known status.
+    /// Stores this host's status in the rollout queue, and returns whether it has changed. The
+    /// first status does not count as a change.
     fn note_news(&mut self, news: Option<QueueStatus>) -> bool {
         let was_drained = self.is_drained();
         let old = std::mem::replace(&mut self.news, news);
@@ -99,7 +101,8 @@ impl Machine {
             .is_some_and(|(old, new)| new.differs_from(&old))
     }
 
-    /// Returns the report to send now, or `None` if there is nothing new to report and no repetition is due.
+    /// Returns the progress report to send to the cluster now: either a new report, or an earlier
+    /// one that is due to be resent.
     pub(super) fn find_due_report(
         &self,
         now: Instant,
@@ -163,8 +166,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // A hook that has never succeeded releases its turn when it fails. For its retry, therefore
-        // request a new turn instead of resuming the old turn as `Unfinished`.
+        // Request a new turn to retry a hook that has never succeeded. That hook released its turn
+        // when it failed, so there is no `Unfinished` turn to resume.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -214,9 +217,8 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // `confirmed` tells the cluster that this host has reread its keys on request. Update it
-        // only if `step` is about the current target, because a report about an older version does
-        // not show that the host has seen the current keys.
+        // Confirm a `rollout wait` request to reread the keys only in a message about the current
+        // keys. A message about an older version would not show that this host is up to date.
         let is_about_target = self
             .target
             .as_ref()
@@ -252,8 +254,8 @@ impl Machine {
         if is_ask {
             self.inability = None;
         }
-        // Forget that `Applied` was reported, so that it can be sent again. A turn request may have
-        // overwritten that report in the cluster, even if the request failed.
+        // Report `Applied` again after a request for a turn. Even if the request appeared to fail,
+        // it may have overwritten this host's `Applied` status in the cluster.
         if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
             self.reported = None;
         }
@@ -301,8 +303,8 @@ impl Machine {
 
                 let has_passed = self.passed.take().is_some();
                 if self.news.is_some() {
-                    // Allow the next request for a turn at once, because reporting this result may
-                    // have removed the host from the queue.
+                    // Allow the next request for a turn at once. The report that the cluster has
+                    // just accepted may have removed this host from the queue.
                     self.asking = Timer::default();
                 } else if has_passed {
                     self.asking = Timer::until(now + PAUSE);
@@ -334,8 +336,9 @@ impl Machine {
         });
         let since = same.map_or(now, |(_, since)| since);
 
-        // Poll instead of relying on the watch if another host with this host's name has the turn.
-        // That turn can time out without a watch event.
+        // Decide whether a watch event will signal the end of the wait, or polling is needed. For
+        // example, if another machine holds the turn under this host's name, that turn can time out
+        // without an event.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
             && self.news.as_ref().is_some_and(|news| {
                 news.is_drained || !matches!(news.place, QueuePlace::Absent | QueuePlace::Ready)

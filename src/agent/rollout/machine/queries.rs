@@ -44,8 +44,8 @@ impl Machine {
             }
         };
 
-        // If the target has the same values and files as the failed version, report the target's
-        // index as failed too, because applying it would fail in the same way.
+        // Extend the failure to the latest version of the keys (`target`) if that has the same
+        // values and files, because it would fail in the same way.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

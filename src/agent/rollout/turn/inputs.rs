@@ -13,14 +13,15 @@ pub(crate) struct TurnPlan {
     pub(crate) is_resumed: bool,
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
-    /// The timeout for `verify` to pass. It also limits the wait for the services to be announced again after `hold`.
+    /// The timeout for `verify` to pass. Once the `hold` period is over, the services get the same
+    /// amount of time to be announced again.
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
     /// Whether the services are kept from being announced during the change. Requires that the hook
     /// sets `services` and does not set `withdraw: false`.
     pub(crate) withholds: bool,
-    /// Whether root has forced the change, even if it takes services down.
+    /// Whether root has forced the change. A forced change proceeds even if it takes services down.
     pub(crate) is_overridden: bool,
     /// The affected services that were announced before the turn.
     pub(crate) services: Vec<AffectedService>,
@@ -52,16 +53,18 @@ pub(crate) struct Observation {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceStatus {
     pub(crate) announcement: Announcement,
-    /// Whether the announcer has written or removed its key, and is still waiting for load
-    /// balancers to catch up. It waits for the stop delay, and for the hooks that watch the key.
+    /// Whether the announcer is giving load balancers time to notice that it wrote or removed its
+    /// key. It waits for the configured `stop-delay`, and for the hooks that watch the key to apply
+    /// the change.
     pub(crate) is_settling: bool,
-    /// A follower hook that has not yet applied the last write or removal of the service's key.
+    /// A hook, such as a load balancer's, that watches the service's key and has not yet applied
+    /// its last write or removal.
     pub(crate) follower: Option<AwaitedFollower>,
     /// An id that differs for each start of the announcer. `None` if the announcer is older than
     /// 0.4.0.
     pub(crate) run: Option<String>,
-    /// Whether the announcer was told to stop or to restart. `None` unless systemd confirms either
-    /// request.
+    /// The stop or restart request that is ending the announcer, according to systemd. `None` if
+    /// systemd reports neither.
     pub(crate) stop: Option<StopRequest>,
     pub(crate) unit: UnitProgress,
     pub(crate) is_taken_over: bool,
@@ -90,12 +93,13 @@ pub(crate) enum Announcement {
 pub(crate) struct AwaitedFollower {
     /// The hook's description for messages, such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether the awaited hook is failing. The announcer reports this only after its stop delay
-    /// has passed, and all other hooks that read its key have confirmed.
+    /// Whether the awaited hook is failing. The announcer sets this only once it has nothing else
+    /// to wait for: `--stop-delay` has elapsed, and all other hooks that watch the announced key
+    /// have applied the change.
     pub(crate) is_failing: bool,
 }
 
-/// A deliberate stop of an announcer.
+/// The kind of request that deliberately stopped an announcer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StopRequest {
     Stop,
@@ -119,7 +123,8 @@ pub(crate) enum UnitProgress {
     Died,
 }
 
-/// An external cause of waiting, which pauses the turn's timeouts.
+/// Something outside the service that a rollout turn is waiting for: the local daemon, the cluster,
+/// or a hook such as a load balancer's. The turn's timeouts are paused meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     Daemon,

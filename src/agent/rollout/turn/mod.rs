@@ -22,14 +22,16 @@ use self::service::{ReturnProgress, TrackedService};
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::{ListedBlocker, Response, Verdict, to_service_keys};
 
-/// The pause between two runs of `verify`, and between two attempts to confirm the turn.
+/// The pause between two runs of `verify`. Also the pause between attempts to ask the cluster
+/// whether this host still holds its turn.
 const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between runs of `verify` while the services' announcements are withdrawn. It is
 /// shorter than `REPEAT_PAUSE`, because the services get no traffic until `verify` passes.
 const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 
-/// The interval at which the cluster must reconfirm the turn while services are being withdrawn.
+/// The interval at which a host asks the cluster whether it still holds its turn, while it waits
+/// for its services to be withdrawn.
 const TERMS_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The time that a connected announcer gets to remove its key.
@@ -39,27 +41,27 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// are assumed to be still catching up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time that a turn waits for a cluster outage to end, or for a slow hook that reads
-/// the service's key. Such a wait pauses the timeout of the command or `verify`, or delays a
-/// rollback.
+/// The maximum extra time that a turn waits for a cluster outage to end, or for a slow hook such as
+/// a load balancer's. During this wait, the timeout of the command or `verify` is paused, and a
+/// rollback is delayed.
 ///
-/// A limit is needed because the change itself may have cut the host off, so that only a rollback
-/// ends the outage.
+/// The wait needs a limit, because the change itself may have disconnected the host. Only a
+/// rollback would end that outage.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice a started service. The [`TurnPlan::hold`]
-/// timer runs during this time, even if the service is not announced yet.
+/// The time that an announcer normally takes to notice a started service. If a service that the
+/// turn withdrew is still not announced after this delay, the [`TurnPlan::hold`] timer pauses.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// How long to keep waiting for a service to be announced again before giving up in favor of a
-/// newer change. The time counts from the end of [`TurnPlan::hold`].
+/// The maximum wait for a service to be announced again when a newer change is pending. It counts
+/// from the end of the `healthy-for` period.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
 const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 
-/// The next action for the caller. `Wait` and `Terminate` may be returned repeatedly. Every other
-/// action is returned once each time it is needed.
+/// The next action that the caller must perform for a turn. `Wait` and `Terminate` may repeat. Any
+/// other action is returned only once per occasion, so the caller must not skip it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnAction {
     Wait,
@@ -98,7 +100,8 @@ pub(crate) enum TurnEnd {
 pub(crate) enum Loss {
     #[error("the service of {0} has died after the command; see its log")]
     Died(String),
-    /// The service was not announced in time. The text has its key and its announcer's status.
+    /// The service was not announced again in time. The string names the service's key and the
+    /// announcer's status.
     #[error("not announced again: {0}")]
     Missing(String),
 }
@@ -128,14 +131,15 @@ enum Task {
 struct PhaseClock {
     /// The elapsed time that counts towards the phase's timeout.
     spent: Duration,
-    /// How long the timeout has been paused, either by a cluster outage or by waiting for a hook
-    /// that reads the service's key, such as a load balancer's hook.
+    /// How long the phase's timeout has been paused. It pauses during a cluster outage, and while
+    /// waiting for a dependent hook, such as a load balancer's.
     waited: Duration,
-    /// The elapsed time that counts towards the period for which `verify` must keep passing.
+    /// The time counted so far towards `healthy-for`, the period for which `verify` must keep
+    /// passing.
     held: Duration,
 }
 
-/// One change or rollback on one host.
+/// The state machine for one attempt to apply or roll back a change on this host.
 #[derive(Debug)]
 pub(crate) struct Turn {
     plan: TurnPlan,
@@ -143,10 +147,11 @@ pub(crate) struct Turn {
     phase: TurnPhase,
     task: Task,
     clock: PhaseClock,
-    /// The time passed to the last call of [`Turn::next`].
+    /// The `now` argument of the last call to [`Turn::next`].
     now: Instant,
     confirmed_at: Instant,
-    /// The reason why the cluster has not confirmed the turn.
+    /// The reason for postponing the turn, if rechecking with the cluster has shown that this host
+    /// may not proceed.
     refusal: Option<String>,
     delay: Option<Delay>,
     last_outage: Option<Instant>,
@@ -195,7 +200,8 @@ impl Turn {
         self.delay.as_ref()
     }
 
-    /// Returns whether the hook's services must be kept from announcing themselves. This stays true if `verify` never passes.
+    /// Returns whether the hook's services must currently stay unannounced. They are released only
+    /// when `verify` passes, so they stay unannounced after a failed turn.
     pub(crate) fn is_withholding(&self) -> bool {
         self.plan.withholds && !self.has_verified
     }
@@ -323,9 +329,9 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Resume the timeout once it has been paused for `EXTENSION_MAX`, because the change itself
-        // may have caused the outage. This limit does not apply while the turn waits for its own
-        // withdrawal or re-announcement of the services.
+        // The turn's timeout pauses during a cluster outage. Limit that pause to `EXTENSION_MAX`,
+        // because the change itself may have caused the outage. There is no limit while the turn is
+        // withdrawing services, or announcing the withdrawn services again.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -363,7 +369,8 @@ impl Turn {
         self.decide(observed)
     }
 
-    /// Marks the phase's task as running and returns `action` if the task is due. Otherwise returns `Wait`.
+    /// If the current phase's task is due, marks it as running and returns `action`. If not,
+    /// returns `Wait`.
     fn start(&mut self, action: TurnAction) -> TurnAction {
         if !matches!(self.task, Task::Due(due) if due <= self.now) {
             return TurnAction::Wait;
@@ -387,7 +394,8 @@ impl Turn {
             return TurnAction::End(TurnEnd::Postponed(reason));
         }
 
-        // Reconfirm the turn, because other instances may have failed or the rollout may have halted since it was granted.
+        // Ask the cluster to confirm the turn again if the last confirmation is old. In the
+        // meantime, other instances may have failed, or the rollout may have halted.
         let are_terms_stale = self.now >= self.confirmed_at + TERMS_LIFETIME;
         if are_terms_stale && !self.plan.is_rollback && self.withdrawn().next().is_some() {
             return self.start(TurnAction::Confirm);
@@ -531,9 +539,11 @@ impl Turn {
     }
 
     /// Checks whether the services are announced again and the `healthy-for` period has passed.
+    /// Returns:
     ///
-    /// Returns `Ok(None)` to keep waiting, and `Err` to end the turn at once. `Ok(Some(_))` is a
-    /// success that a final run of `verify` must still confirm.
+    /// - `Ok(None)` to keep waiting.
+    /// - `Ok(Some(_))` if the turn has succeeded, subject to a final run of `verify`.
+    /// - `Err(_)` to end the turn at once.
     fn judge_return(&self, observed: &Observation) -> Result<Option<TurnEnd>, TurnEnd> {
         if let Some(death) = self.find_death() {
             return Err(death);
@@ -575,9 +585,11 @@ impl Turn {
         }
     }
 
-    /// Returns whether `verify` alone decides the result, even if a service is missing.
+    /// Returns whether `verify` alone decides if the turn succeeds, even if a service is not
+    /// announced again.
     ///
-    /// This applies to rollbacks, because repeating a verified rollback would not bring the service back.
+    /// This is true for a rollback that has a `verify`. Failing it would only repeat the rollback,
+    /// which would not bring the service back.
     fn is_judged_by_verify(&self) -> bool {
         self.plan.is_rollback && self.plan.has_verify
     }

@@ -11,7 +11,8 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// The time after which a stopped announcer is no longer expected to restart. It exceeds the unit's `RestartSec`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time allowed for an announcer's status to change after the hook's command has sent the announcer a signal.
+/// The time after the hook's command within which an announcer's exit is attributed to a signal
+/// from that command.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time to wait for another host to take over when the only instance of a service has died.
@@ -104,18 +105,17 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // The unit was started and has exited again. Count that as a crash, unless the
-            // announcer reports a requested stop. Believe that report only if the announcer was
-            // started during this turn, because an earlier announcer's report predates the unit's
-            // start.
+            // The unit has started and exited. Count that as a crash, unless an announcer that was
+            // started during this turn reports a requested stop. An older announcer's report would
+            // refer to a stop before the unit started.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // Count the unit as dead if it is stopped after a restart request, because it must have
-            // started and exited. Its state is `Stopped` instead of `Died` only because systemd
-            // forgets the start time after a clean exit.
+            // A restart was requested but the unit is stopped, so it must have started and exited.
+            // Count it as dead. It is not reported as `Died`, because systemd forgets a unit's
+            // start time after a clean exit.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
             // The unit's state is inconclusive, so infer a crash from an unrequested exit of the
@@ -185,7 +185,8 @@ impl TrackedService {
         match self.status.stop {
             Some(StopRequest::Stop) => true,
             Some(StopRequest::Restart) => false,
-            // Without confirmation from systemd, treat a stop as deliberate only if it came right after the command.
+            // systemd has not said why the service stopped. Treat the stop as deliberate only if it
+            // came right after the hook's command.
             None => !self.has_started && self.running_for <= SIGNAL_DELAY,
         }
     }

@@ -15,8 +15,8 @@ use crate::util::backoff::{Backoff, jitter};
 use crate::util::plural::counted;
 
 impl Run {
-    /// Starts the watch, and queues any initial changes. Resumes from `ledger`, the saved record of
-    /// handled changes, or else from a fresh read of all keys.
+    /// Starts the watch, and queues any initial changes. Resumes from the saved progress in
+    /// `ledger`. If `ledger` is `None`, begins by reading all keys.
     pub(super) async fn start(&mut self, ledger: Option<Ledger>) -> Result<(), ReadError> {
         let resumes = ledger.is_some();
         if let Some(ledger) = ledger {
@@ -65,8 +65,8 @@ impl Run {
             .is_of_another(self.client.cluster_id().as_deref())
     }
 
-    /// Records the cluster ID from the client's last response in the hook's saved progress, unless
-    /// an ID is already recorded.
+    /// Records the cluster ID in the hook's state file, unless the file already has one. The ID
+    /// comes from the cluster's last response.
     pub(super) fn note_cluster(&mut self) {
         if self.ledger.cluster().is_none() {
             self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());
@@ -74,8 +74,8 @@ impl Run {
         }
     }
 
-    /// Reports the listing's warnings. If the listing comes from a new cluster or a replaced store,
-    /// also resets the record of handled changes.
+    /// Reports the warnings in `listing`. Also resets the record of handled changes if the listing
+    /// comes from a different cluster, or if the store's index has gone backwards.
     fn note_store(&mut self, listing: &Listing) {
         self.report(listing);
 
@@ -93,7 +93,8 @@ impl Run {
         self.has_listed = true;
     }
 
-    /// Returns whether to skip v3 keys that contain a NUL byte. They can be passed as JSON, but not in environment variables.
+    /// Returns whether to skip v3 keys that contain a NUL byte. An environment variable cannot hold
+    /// NUL, so those keys are skipped unless the command receives its event as JSON.
     pub(super) fn omits_nul(&self) -> bool {
         self.plan.subject.api == Api::V3 && !self.plan.spec.json
     }
@@ -113,7 +114,7 @@ impl Run {
     }
 
     /// Queues the changes that the watch skipped while the hook lacked read permission. Finds them
-    /// by comparing `listing` with the handled keys.
+    /// by comparing `listing` with the key versions that the hook has already handled.
     pub(super) fn audit(&mut self, listing: Result<Listing, ReadError>) {
         self.needs_audit = false;
         let handled = self.ledger.handled();
@@ -127,15 +128,15 @@ impl Run {
                 }
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
-            // Ignore a listing from a replaced store or another cluster. Either case also breaks
-            // the watch, so the hook handles it when the watch reconnects.
+            // Ignore a listing that comes from another cluster, or whose index has gone backwards.
+            // In both cases the watch breaks too, and the hook recovers when the watch reconnects.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
     }
 
-    /// Queues `items` with the last handled index as their position, so that handling them does not
-    /// advance the hook's position in the watch.
+    /// Queues changes that the hook missed earlier. Each is given the last handled index, so that
+    /// handling it does not move the point from which the watch resumes.
     fn enqueue_past(&mut self, items: Vec<Item>) {
         let position = self.ledger.handled();
         self.backlog = items
@@ -146,8 +147,8 @@ impl Run {
 
     /// Queues the changes recovered after a gap in the event history.
     ///
-    /// `read` is `None` if the history was compacted again meanwhile. The watch is then restarted,
-    /// to learn the oldest revision that is still available.
+    /// `read` is `None` if another compaction happened during the recovery. In that case, restarts
+    /// the watch to learn the oldest revision that is still available.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -161,8 +162,9 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // Forget which changes were handled out of order, so that their commands run again. The
-            // listing may hold older values, which would undo the effect of those changes.
+            // Forget the changes that were handled ahead of earlier ones, so that the command runs
+            // for them again. The listing may predate those changes, so handling it could otherwise
+            // leave the command with stale values.
             self.ledger.forget_ahead();
         }
 

@@ -1,4 +1,5 @@
-//! The event loop that watches keys and runs a command for each change. It does the I/O for `queue` and `ledger`.
+//! The event loop that watches keys and runs a command for each change. The `queue` module
+//! schedules the commands, `ledger` tracks the handled changes, and this module does the I/O.
 
 mod listings;
 
@@ -41,10 +42,9 @@ pub(crate) enum RunError {
     /// The cluster is unreachable or has refused the watch.
     #[error("{0}")]
     Cluster(ReadError),
-    /// The state file cannot be used.
     #[error("{0}")]
     State(StateError),
-    /// The task of the watch panicked.
+    /// The task that watches the keys panicked.
     #[error("watch failed: {0}")]
     Lost(JoinError),
     #[error("cannot install a signal handler: {0}")]
@@ -54,7 +54,8 @@ pub(crate) enum RunError {
 /// The way in which the event loop gets its next changes: from a watch, from a full read, or after a retry delay.
 enum Source {
     Watch(Watch),
-    /// A full read of the keys, due once all pending changes are handled. Holds the member's oldest retained index, if known.
+    /// A full read of the keys, which starts once all pending changes are handled. Holds the oldest
+    /// index in the member's event history, if known.
     Relist(Option<u64>),
     /// A failed watch, to be restarted at this time.
     Retry(Instant),
@@ -75,13 +76,14 @@ struct Run {
     running: JoinSet<(String, Outcome)>,
     /// The code to exit with. Once it is set, no more commands start.
     exit_code: Option<u8>,
-    /// Whether all keys were read just before the current watch was requested.
+    /// Whether the hook read all its keys just before starting the current watch. If so, it need
+    /// not reread them to find missed changes.
     has_listed: bool,
     /// Whether to reread the keys and compare them with the versions already handled. This finds
     /// changes that the watch skipped while the hook lacked read permission.
     needs_audit: bool,
-    /// Whether all keys have been reread and compared with the record of handled changes since the
-    /// watch last may have missed events.
+    /// Whether the hook has reread all keys to check for missed changes. Reset whenever the watch
+    /// may have skipped events.
     is_audited: bool,
     /// The warnings printed so far, kept to avoid repeating them.
     warnings: Warnings,
@@ -90,12 +92,14 @@ struct Run {
     lookout: Lookout,
 }
 
-/// Watches the keys and runs the command for each change, until shutdown or a fatal failure. Returns the exit code.
+/// Watches the keys and runs the command for each change, until shutdown or a fatal failure.
+/// Returns the exit code.
 ///
 /// # Errors
 ///
-/// [`RunError::State`] if the state file cannot be used or, at the end, written; [`RunError::Cluster`] if the
-/// API refuses the watch, or if `exec-watch` cannot read the tree at its start.
+/// - [`RunError::State`]: the state file cannot be used at startup, or cannot be saved at exit.
+/// - [`RunError::Cluster`]: the cluster refuses the watch, or `exec-watch` cannot read the keys at
+///   startup.
 pub(crate) async fn run(
     plan: Plan,
     client: Arc<Client>,
@@ -156,10 +160,13 @@ pub(crate) async fn run(
     run.run_until_stopped(stage).await
 }
 
-/// Returns the ledger from a loaded state file, or `None` to start from the current keys.
+/// Returns the record of handled changes from a loaded state file, or `None` to start from the
+/// current keys.
 ///
-/// If the file was written for different keys, a hook starts afresh, because its definition was edited. `exec-watch` fails
-/// instead, because the path may be mistyped.
+/// If the state file belongs to a watch of different keys:
+///
+/// - A hook ignores the file, because the mismatch means that the hook was edited.
+/// - `exec-watch` fails, because the user may have mistyped the file's path.
 fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledger>, RunError> {
     let found = match loaded {
         Loaded::Missing => return Ok(None),
@@ -292,7 +299,8 @@ impl Run {
         self.exit_code.is_none() && self.backlog.is_empty() && self.queue.is_empty()
     }
 
-    /// Returns whether the hook knows of no existing key, apart from the watched directory itself.
+    /// Returns whether the hook's list of known keys is empty, apart from the watched directory
+    /// itself.
     fn seems_empty(&self) -> bool {
         let mut known = self.ledger.known().iter();
         known.all(|(key, version)| *key == self.plan.subject.key && version.digest.is_none())
@@ -302,7 +310,7 @@ impl Run {
         self.needs_audit && matches!(self.source, Source::Watch(_)) && self.is_idle()
     }
 
-    /// Returns whether to list all keys again now. A needed listing waits until all received
+    /// Returns whether a pending reread of all keys may start. It must wait until all received
     /// changes are handled.
     fn may_relist(&self) -> bool {
         matches!(self.source, Source::Relist(_)) && self.is_idle()
@@ -527,7 +535,8 @@ impl Run {
         });
     }
 
-    /// Refreshes the key and the handled index in the hook's status, then applies `change` to it.
+    /// Copies the watched key and the last handled index into the hook's status, and then lets
+    /// `change` modify the status.
     fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
         self.notify.update(self.hook_name(), |status| {
             status.key = self.plan.subject.label();

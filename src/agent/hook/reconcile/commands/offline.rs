@@ -1,4 +1,5 @@
-//! Renders a hook's templates from keys in memory. It needs no server or state file, and the hook's users need not exist.
+//! Renders a hook's templates from keys in memory. This needs no server and no state file, and the
+//! Unix users that the hook names need not exist.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +23,8 @@ pub(crate) struct OfflineHost {
 
 #[derive(Debug)]
 pub(crate) struct OfflineRendering {
-    /// The text of each template, in the order of the hook file.
+    /// The rendered output of each template, in the order in which the hook file lists the
+    /// templates.
     pub(crate) texts: Result<Vec<String>, PrepareError>,
     pub(crate) warnings: Vec<String>,
 }
@@ -71,7 +73,8 @@ pub(crate) fn render_offline(
         let rendering = sandbox::run_blocking(&job, &tree)?;
         warnings.extend(rendering.warnings);
 
-        // Also run the static check, which finds unknown filters in branches that these keys do not reach.
+        // Also run the static check, because the rendering above misses unknown filters in branches
+        // that it did not take.
         let mut found =
             compile(Task::Check, job.templates).unwrap_or_else(|error| vec![error.to_string()]);
         found.retain(|warning| !warnings.contains(warning));
@@ -85,7 +88,8 @@ pub(crate) fn render_offline(
     OfflineRendering { texts, warnings }
 }
 
-/// Reads a template whatever its owner and mode, since a checkout is often writable by its group.
+/// Reads a template without checking the file's owner and mode, because a git checkout is often
+/// group-writable.
 fn read_from_checkout(path: &Path) -> Result<String, PrepareError> {
     user_file::read_bytes(path, user_file::SIZE_MAX)
         .and_then(user_file::decode)

@@ -1,8 +1,10 @@
-//! Implements `hook write`, which writes a hook's files once, before their service starts.
+//! Implements `etcdctl hook write`, which writes a hook's files once, before the service that reads
+//! them starts.
 //!
-//! Only the process that holds the state file's lock may write the files. If the hook service holds
-//! the lock, this module just waits for the files. It never waits for the hook's command, because
-//! the command may be restarting the systemd unit that called `hook write`.
+//! Only the process that has locked the hook's state file may write the files. If
+//! `etcd-hooks.service` holds that lock, `hook write` waits for it to write them. It does not wait
+//! for the hook's command, which could deadlock: the command may be restarting the unit that called
+//! `hook write`.
 
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
@@ -39,8 +41,7 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The polling interval for the lock that makes a starting hook service wait for `etcdctl hook
-/// write`; see [`lock_gate`].
+/// The polling interval while another process holds the lock that [`lock_gate`] takes.
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
@@ -97,8 +98,8 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // Also accept the previous hook version's files. The service still uses them while a new version
-        // with different output paths waits for its turn.
+        // Also accept the files of the hook's previous definition. An edited definition may have
+        // different output paths, and the service uses the old files until the host gets its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -121,11 +122,11 @@ pub(crate) async fn write_once(
     }
 }
 
-/// Takes the exclusive lock that [`write_once`] holds while it works on this hook.
-/// Closing the returned file releases the lock.
+/// Takes the exclusive lock that `etcdctl hook write` holds while it works on this hook. Closing
+/// the returned file releases the lock.
 ///
-/// A starting hook service takes this lock first, so that it waits for `hook write` instead of finding the state
-/// file locked.
+/// The hook service also takes this lock at startup. It thus waits for `hook write` to finish,
+/// instead of failing on the locked state file.
 pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
     let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
     loop {
@@ -170,7 +171,8 @@ async fn try_write(
         recovery: TrialRecovery::default(),
     };
 
-    // Leave changes to the hook service if they need a turn, or may need a rollback.
+    // Only the long-running hook service can take rollout turns and roll back. If the hook needs
+    // either and has run before, only restore its missing files here.
     let needs_service = plan.at_once.is_some() || plan.rolls_back;
     if needs_service && !is_first_run(&attempt) {
         return restore_lost_files(&mut attempt).await;
@@ -197,7 +199,8 @@ fn is_first_run(attempt: &Attempt) -> bool {
             .all(Option::is_none)
 }
 
-/// Restores the last good files if they are missing, as in `/run` after a reboot.
+/// Restores the last good files if they are missing. For example, files in `/run` are lost at each
+/// reboot.
 async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
     let needs_service = OnceError::blocked(
         "only etcd-hooks.service changes the files of a hook with `rollout` or `on-failure: rollback`, and it is not running",
@@ -269,7 +272,8 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     Ok(prepared)
 }
 
-/// Fails unless the rollout allows a new host to apply the `prepared` rendering without a turn.
+/// Checks that a new host may write the files in `prepared` without waiting for a rollout turn.
+/// Fails if, for example, the rollout is halted or paused.
 async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
     // Refuse if the user may read only some of the hook's keys. The cluster does not list the
     // rollout for that user, so its state cannot be checked.
@@ -295,8 +299,8 @@ async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), Onc
     }
 }
 
-/// Returns the reason, if any, why a new host may not apply its keys without a turn. `state` is the
-/// digest of those keys.
+/// Returns why a newly added host must wait for a turn, or `None` if it may apply the keys right
+/// away. `state` is the digest of the keys.
 fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
     if rollout.halt.is_some() {
         return Some("the rollout is halted");
@@ -346,25 +350,26 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // Accept the last good files even if some output files are absent. A rollback removes newly added files
-    // before it restarts the service.
+    // After a failed change, accept the last good files even if some output files are missing. A
+    // rollback deletes the files that the change added, and must then be able to restart the
+    // service.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {
         return true;
     }
 
-    // Require only the files that the hook has written before. The file of a newly added template
-    // may not be written until the host gets its turn.
+    // Require only the files that the hook has written before. A newly added template may have no
+    // file yet, because the hook first needs its rollout turn.
     let mut dests = plan.files.iter().map(|file| &file.dest);
     let written: Vec<&PathBuf> = dests
         .clone()
         .filter(|dest| record.files.contains_key(*dest))
         .collect();
     if written.is_empty() {
-        // The state file lists no output files yet, so use `is_command_pending` as evidence that
-        // they were written. That flag is saved just before the temporary files are renamed into
-        // place, so also check that no temporary file remains.
+        // The state file lists no output files yet. Infer that they are in place from two signs:
+        // `is_command_pending` is set, which happens just before the temporary files are renamed,
+        // and no temporary file is left.
         let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
         record.is_command_pending && dests.all(is_replaced)
     } else {
@@ -379,8 +384,8 @@ fn has_good_files(plan: &StatePlan, record: &RenderRecord) -> bool {
     }
 }
 
-/// Returns a message saying that the hook service manages the files. The message includes the
-/// reason for any delay.
+/// Returns the message for files that `etcdctl hook write` leaves to the running hook service.
+/// Appends the hook's status detail, such as why it is waiting.
 fn describe_service(plan: &StatePlan) -> String {
     let status = status::read(&plan.state.with_extension("status"));
     let mut status = status.unwrap_or_default();

@@ -31,14 +31,15 @@ const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preview {
     pub(crate) path: PathBuf,
-    /// The difference to the file on disk, in the unified format; empty if there is none.
+    /// A unified diff against the file on disk; empty if the file would not change.
     pub(crate) diff: String,
 }
 
 /// A key and its new value. `None` means that the key is removed.
 pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 
-/// A dry run of hooks. Hooks that watch the same keys share one listing.
+/// A dry-run renderer for hooks. If several hooks watch the same keys, it reads those keys only
+/// once.
 #[derive(Default)]
 pub(crate) struct Previewer<'a> {
     trees: BTreeMap<Vec<Subject>, Arc<Tree>>,
@@ -97,7 +98,7 @@ impl<'a> Previewer<'a> {
             warn(&BALANCER_WARNING.to_owned());
         }
 
-        // Ignore an error here, because the rendering reports it.
+        // Ignore a failed lookup here, because `prepare` reports it below.
         let _ = look_up_host(plan, tree, client).await;
         let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
         prepared.warnings.iter().for_each(warn);

@@ -1,9 +1,9 @@
-//! Checks a key change against the hooks that hosts report to the cluster, without access to the
-//! hook files.
+//! Checks a proposed key change against the hooks that hosts report to the cluster, without access
+//! to the hook files.
 //!
-//! The check renders the templates that are stored in keys, because type errors show only with
-//! actual values. A rendering is *exact* if it has all the keys and variables that the host has.
-//! The change is refused only for an error in an exact rendering.
+//! Type errors appear only with actual values, so the check renders the templates that are stored
+//! in keys. An error blocks the change only if the check had all the keys and variables that the
+//! real host has. The code calls such a rendering *exact*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -28,20 +28,21 @@ use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate,
 use crate::fleet::report::is_valid_name;
 use crate::util::user_file::excerpt;
 
-/// The time budget of a review. No new rendering starts after it is used up.
+/// The time limit for test-rendering the templates that a change affects. After this time, no
+/// further template is started.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
 
 /// The placeholder for a value that the caller may not read. It parses as a number, as a boolean
 /// and as JSON.
 const STAND_IN: &[u8] = b"1";
 
-/// The effect that a finding has on the reviewed change.
+/// The severity of a problem that was found by test-rendering templates with a proposed change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
-    /// The change is refused.
+    /// A problem that causes the proposed change to be refused.
     Error,
     Warning,
-    /// A note that something could not be checked.
+    /// Part of the change could not be checked.
     Note,
 }
 
@@ -54,8 +55,8 @@ pub(crate) struct Review<'a> {
     deadline: Instant,
     /// The cached contents of each watched key or subtree. `None` means that the read failed.
     listings: BTreeMap<Subject, Option<Tree>>,
-    /// The severity and message of each finding, mapped to a description of the first hook and host
-    /// that it affects.
+    /// The problems found so far. The key is a problem's severity and message, and the value names
+    /// the first affected hook and host.
     pub(crate) findings: BTreeMap<(Severity, String), String>,
 }
 
@@ -93,8 +94,11 @@ impl<'a> Review<'a> {
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Checks a hook's variables and stored templates.
-    /// With `is_guessed`, only the hook's template keys are known for certain, and its other inputs are inferred.
+    /// Checks the proposed change against a hook's `vars`, and against those of its templates that
+    /// are stored in keys.
+    ///
+    /// `is_guessed` means that only the hook's template keys are known, and that its other
+    /// settings, such as `syntax`, are assumed.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -163,8 +167,8 @@ impl<'a> Review<'a> {
         is_valid
     }
 
-    /// Compiles a stored template if the reviewed change modifies it. Returns whether the template
-    /// can be rendered.
+    /// Checks that a template stored in a key still compiles, if the proposed change modifies it.
+    /// Returns whether the template can be rendered.
     fn check_changed_template(
         &mut self,
         template: &StoredTemplate,
@@ -193,8 +197,8 @@ impl<'a> Review<'a> {
                 }
                 true
             }
-            // The hook's `syntax` setting is unknown, so report no error if the template is valid
-            // in Ansible's syntax.
+            // If the hook's `syntax` setting is unknown, the template may be written for Ansible.
+            // Report no error if it compiles that way.
             Err(_) if is_guessed && compile(true).is_ok() => false,
             Err(error) => {
                 self.add(Severity::Error, error.to_string(), &origin);
@@ -203,7 +207,8 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Reads the hook's keys that the caller has permission for, and applies the proposed change to them in memory.
+    /// Reads the hook's keys, as far as the caller's permissions allow, and applies the proposed
+    /// change to them in memory.
     async fn read_keys(&mut self, inputs: &TemplateInputs) -> HookKeys {
         let mut keys = HookKeys::default();
         for subject in to_subjects(inputs) {
@@ -231,7 +236,8 @@ impl<'a> Review<'a> {
         keys
     }
 
-    /// Renders a template for each host whose output may differ. Stops at the first failure.
+    /// Test-renders a template for the hook's hosts, skipping hosts that would get identical
+    /// output. Stops at the first failure.
     fn render(
         &mut self,
         hook: &RenderingHook,
@@ -281,17 +287,17 @@ impl<'a> Review<'a> {
                 Err(error @ PrepareError::Render(SandboxError::Runaway(..))) => {
                     return self.add(Severity::Warning, error.to_string(), &origin);
                 }
-                // Ignore the error, because the hook's watched keys were only guessed. The template
-                // may read a key that the guess has missed.
+                // Ignore the error, because it may be spurious. This check had to guess which keys
+                // the hook watches, and may have left out a key that the template reads.
                 Err(_) if is_guessed => return,
                 Err(error) => return self.add_failure(&error, keys, is_exact, &origin),
             }
         }
     }
 
-    /// Adds a failed rendering to the review's results. Only a mistake in the template blocks the
-    /// change, because other causes may be temporary. For example, the next change may set a
-    /// missing key.
+    /// Adds a rendering error to the review's findings. The error blocks the change only if the
+    /// template itself is wrong, and all of its inputs were available (`is_exact`). Other causes,
+    /// such as a missing key, may be fixed by the next change.
     fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
         let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);
@@ -337,7 +343,8 @@ impl HookKeys {
             && self.unreadable.iter().any(|subject| subject.has_key(key))
     }
 
-    /// Returns the first key that the caller may not read, among the template's key and the `vars` keys.
+    /// Returns the first of the template's input keys that the caller may not read. The inputs are
+    /// the key that stores the template, and the `vars` keys.
     fn find_unreadable_input<'i>(
         &self,
         template: &'i StoredTemplate,
@@ -347,7 +354,8 @@ impl HookKeys {
         keys.find(|key| self.is_unreadable(key))
     }
 
-    /// Sets a placeholder for each unreadable key that a template passes to `get`, so that a secret does not abort the check.
+    /// Gives a placeholder value to each key that the template reads with `get` but that the user
+    /// may not read. The template can then be checked even if it uses secrets.
     fn add_stand_ins(&mut self, source: &str) {
         for arguments in source.split("get(").skip(1) {
             let mut pieces = arguments.trim_start().split(['\'', '"']);
@@ -361,15 +369,17 @@ impl HookKeys {
         }
     }
 
-    /// Returns whether an error message is about a placeholder value. The real value may not cause that error.
+    /// Returns whether `message` is about a key that was given a placeholder value because the
+    /// caller may not read it. The error might not occur with the real value.
     fn is_about_stand_in(&self, message: &str) -> bool {
         self.stand_ins
             .iter()
             .any(|key| message.ends_with(&format!("(key {})", excerpt(key))))
     }
 
-    /// Selects the hosts to render for: one for each distinct set of `vars` documents, or all hosts
-    /// if the template reads `host`.
+    /// Selects the hosts for which to test the templates. Hosts with the same `vars` documents get
+    /// the same output, so only one of them is selected. If a template reads `host`, all hosts are
+    /// selected.
     fn select_hosts<'h>(
         &self,
         hook: &'h RenderingHook,

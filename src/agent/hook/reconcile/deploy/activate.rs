@@ -46,21 +46,22 @@ pub(crate) struct TrialTerms {
     /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
     /// from overlapping.
     pub(crate) is_exclusive: bool,
-    /// A receiver for new renderings, and the digest of the rendering that is being applied. If a
-    /// rendering with another digest arrives, the hook stops waiting for `verify`.
+    /// A receiver for newly rendered files, paired with the digest of the files being applied. If
+    /// files with a different digest arrive, the hook stops waiting for `verify`.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
-    /// The facts about the fleet that the cluster sent with the turn, such as which services may be
-    /// withdrawn. Empty below cluster version 6.
+    /// The information that the cluster sent when it granted the turn, such as which services may
+    /// be withdrawn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change. If so, it prefers the files that last
-    /// succeeded on all hosts to this host's own last good files.
+    /// Whether this rollback undoes a failed change. If so, it restores the files that last
+    /// succeeded on all hosts where possible, instead of those that last succeeded on this host.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
     pub(crate) skips_verify: bool,
-    /// The rollout, and the request with which this host checks that it still holds its turn.
+    /// The rollout's identifier, and the request to send to confirm that this host still holds its
+    /// turn.
     pub(crate) confirmation: Option<(Group, Request)>,
 }
 
@@ -73,8 +74,8 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock that stops other hooks of the same service from installing unchecked files. It is
-    /// held until this hook's command has ended.
+    /// The lock that keeps other hooks of the same service from installing files for their `check`.
+    /// It is held until this hook's command ends, so that the command cannot load unchecked files.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -113,8 +114,9 @@ impl Activation {
             return;
         }
 
-        // Do not count a rendering as newer if it matches the files on disk. This happens when the
-        // keys are reverted during a rollback, and must not abort the rollback's `verify`.
+        // Ignore newly rendered files that match those on disk. They match when the keys are
+        // reverted during a rollback, and treating them as newer would abort the rollback's
+        // `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -163,7 +165,8 @@ impl Attempt {
         Ok(activation)
     }
 
-    /// Runs the command, and waits until the services are back. The files must be in place.
+    /// Runs the hook's command, and waits until the services are healthy and announced again. The
+    /// caller must already have installed the new files.
     pub(crate) async fn activate(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         if activation.terms.is_exclusive
             && !activation.is_after_command()
@@ -174,7 +177,8 @@ impl Attempt {
         activation.observer.note_units().await;
 
         match Box::pin(self.drive(activation)).await {
-            // Report an interruption instead of a failure, because the host may be shutting its services down.
+            // If the hook is being stopped, report an interruption instead of a failure. The error
+            // may only mean that the host is shutting down its services.
             Err(_) if self.is_stopping() && self.plan.is_guarded() => Err(ApplyError::Interrupted),
             result => result,
         }
@@ -196,7 +200,8 @@ impl Attempt {
         (!matches!(outcome, Outcome::TimedOut(_) | Outcome::Stopped)).then(|| outcome.is_success())
     }
 
-    /// Returns whether `verify` passes now. For a hook without `verify`, returns whether an affected service is announced.
+    /// Returns whether the service works again, judging by one run of `verify`. If the hook has no
+    /// `verify`, checks instead whether any service that it affects is announced.
     pub(crate) async fn has_recovered(&self) -> bool {
         if self.plan.verify.is_some() {
             return self.probe_service().await == Some(true);
@@ -205,9 +210,9 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // Count the host as recovered if any of its services is announced, because another restart
-        // could take down that service's last healthy instance. The services that are still missing
-        // may belong to other hooks.
+        // Require only one announced service, because the missing services may belong to other
+        // hooks. Requiring all of them would cause another restart, which could take down the last
+        // healthy instance of the announced service.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -241,9 +246,9 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Write a lease file that lists no services, only to tell announcers that a turn is
-                // running. Ignore an error, because the file's only effect is that a stopping
-                // announcer waits longer for an unreachable cluster.
+                // Write an empty lease file to tell announcers that a turn is running. An announcer
+                // that stops during a turn waits longer for an unreachable cluster. Nothing else
+                // depends on the file, so ignore an error.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -253,8 +258,8 @@ impl Attempt {
         let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
-            // Persist the service list, because a restarted hook could not discover services that are already withdrawn.
-            // Ignore an error, because a later save reports it.
+            // Save the list of services before withdrawing them, because a restarted hook cannot
+            // discover withdrawn services. Ignore an error here, because a later save reports it.
             let _ = self.save().await;
         }
 

@@ -1,4 +1,5 @@
-//! Applies a rendering to the host: checks all files, replaces them, and runs the command once.
+//! Applies a hook's rendered files to the host: checks all of them, replaces the old files, and
+//! runs the hook's command once.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -50,15 +51,15 @@ pub(crate) struct Attempt {
     pub(crate) recovery: TrialRecovery,
 }
 
-/// The state that a hook keeps in memory between attempts to apply a change. It holds the files and
-/// reserved disk space for a rollback, and lets a retry avoid restarting the service needlessly.
+/// In-memory state that a hook keeps between attempts, to recover from a failed change. It includes
+/// the files to roll back to, and the disk space reserved for them.
 #[derive(Default)]
 pub(crate) struct TrialRecovery {
-    /// The files that were last applied successfully, until they have been saved to disk for a
-    /// future rollback.
+    /// The last successfully applied files, if they have yet to be saved to disk for a future
+    /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files that last succeeded on all hosts.
-    /// Set only while a rollback uses them instead of this host's last good files.
+    /// The files rendered from the last keys that succeeded on all hosts. Set only during a
+    /// rollback to those files, rather than to the files that last succeeded on this host.
     pub(crate) proven: Option<FileSet>,
     /// Open handles to the replaced files. They keep the files' disk blocks allocated, which
     /// reserves space for a rollback.
@@ -69,15 +70,16 @@ pub(crate) struct TrialRecovery {
     pub(crate) withheld: Withheld,
 }
 
-/// The services that the hook currently keeps from being announced, and the lease file that tells
-/// their announcers so.
+/// The services that the hook is keeping unannounced, and the lease file through which it pauses
+/// their announcers.
 #[derive(Default)]
 pub(crate) struct Withheld {
     pub(crate) lease: Option<Withholding>,
     pub(crate) selection: Selection,
 }
 
-/// A pending change whose new files are written and checked.
+/// A change that is ready to be activated: its new files have been written and have passed their
+/// checks.
 pub(crate) struct Change {
     index: u64,
     /// The digest of the watched keys. Empty for a hook with templates.
@@ -92,7 +94,8 @@ pub(crate) struct Change {
     lines: Vec<String>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
-    /// The renderings of externally edited files, which `drift: report` does not overwrite.
+    /// The rendered files that are not written, because another program has edited them on disk and
+    /// the hook sets `drift: report`.
     pub(crate) edited: Vec<Rendered>,
     /// The new files, once they are in place and have passed the hook's check.
     pub(crate) installed: Option<UncheckedFiles>,
@@ -137,13 +140,13 @@ pub(crate) enum ApplyError {
     Check(String, Outcome),
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
-    /// The hook's command failed. Contains its name and its outcome.
+    /// The hook's command failed. Holds the command's name and how it ended.
     #[error("{0} {1}")]
     Command(String, Outcome),
     /// `verify` did not pass within this timeout. Contains its last outcome.
     #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
     Verify(Duration, Outcome),
-    /// `verify` failed after it had passed for this many seconds.
+    /// `verify` passed at first, but failed after this many seconds.
     #[error("verify passed for only {0} s: then it {1}")]
     Relapse(u64, Outcome),
     #[error("{0}")]
@@ -319,7 +322,8 @@ impl Attempt {
         })
     }
 
-    /// Runs the hook's `check`, and renames the new files over the old files if it passes.
+    /// Replaces the old files with the new files. If the hook has a `check`, runs it with the new
+    /// files in place, and restores the old files if it fails.
     pub(crate) async fn replace(&mut self, change: &mut Change) -> Result<(), ApplyError> {
         Box::pin(self.check_together(change)).await?;
         for warning in change.new.iter().flat_map(|file| &file.link_warning) {
@@ -433,9 +437,8 @@ impl Attempt {
     /// last succeeded, because a new backup would overwrite the last working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // State files from older releases lack `working`, the digests of the files before the
-            // pending change. Copy the digests from `record.files`, which those releases saved just
-            // before replacing the files.
+            // Rebuild `record.working` if an older release wrote the state file without it. Those
+            // releases kept the digests from before the pending change in `record.files`.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
@@ -453,9 +456,9 @@ impl Attempt {
         }
     }
 
-    /// Guards against a hook that finds no keys because it uses the wrong API (v2 or v3). If the
-    /// keys may exist in the other keyspace, refuses to overwrite a non-empty file that the hook
-    /// did not write.
+    /// Refuses to overwrite a non-empty file that the hook did not write, if the hook's keys may
+    /// exist in the other keyspace. This protects existing files from a hook that finds no keys
+    /// because it uses the wrong API (v2 or v3).
     async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
@@ -517,7 +520,8 @@ fn overlaps_disk_work(plan: &StatePlan) -> bool {
     !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
 }
 
-/// The rendered files that differ from the disk, and their temporary replacements.
+/// The rendered files that differ from the files on disk, and the temporary files that hold their
+/// new content.
 #[derive(Default)]
 struct Differing {
     files: Vec<(Rendered, Difference)>,

@@ -14,14 +14,15 @@ use crate::agent::hook::reconcile::plan::FilePlan;
 use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
-/// The timeout for acquiring a service's lock. It prevents a deadlock if the hook that holds the lock waits for this hook.
+/// The timeout for acquiring the lock that serializes hooks whose `check` runs the same program.
+/// Without a timeout, hooks that wait for each other would deadlock.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The polling interval while another hook holds a service's lock.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The pause after another hook has released the service's lock. That hook's command may only have
-/// sent a reload signal, so the service needs time to read its files.
+/// The time to wait after another hook of the same service has released the service's lock. The
+/// other hook may only have sent a reload signal, so the service may still be reading its files.
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Attempt {
@@ -50,7 +51,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Runs the template checks on copies of the unchanged files, because a new hook version may have changed the checks.
+    /// Runs each template's check command on a copy of its file, even though the file is unchanged.
+    /// This is needed because a new version of the hook may have different checks.
     pub(crate) async fn check_unchanged(
         &self,
         mut files: Vec<Rendered>,
@@ -118,9 +120,11 @@ impl Attempt {
         Err(ApplyError::HookCheck(outcome))
     }
 
-    /// Takes an exclusive lock on behalf of the program that `check` runs. New files are installed
-    /// before they are checked, so other hooks that check with the same program must not check or
-    /// load files in the meantime.
+    /// Takes an exclusive lock that serializes all hooks whose `check` runs the same program, such
+    /// as `nginx`.
+    ///
+    /// New files are installed before they are checked. The lock keeps other hooks from making that
+    /// program read the files in the meantime.
     async fn lock_service(&self, check: &[OsString]) -> Result<Option<Lock>, ApplyError> {
         let program = digest([find_program(check).as_bytes()]);
         let path = self
@@ -149,7 +153,8 @@ impl Attempt {
     }
 }
 
-/// Returns the name of the program with which a command begins, without its directory.
+/// Returns the file name of the program that a command runs. For a shell command line, uses the
+/// line's first word.
 fn find_program(words: &[OsString]) -> &str {
     let start = match words {
         [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => line.to_str(),

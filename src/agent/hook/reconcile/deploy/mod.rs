@@ -1,12 +1,14 @@
 //! Installs rendered files, runs the hook's command, and rolls back after a failure.
 //!
-//! - `guard` executes the decisions of `rollout::Machine`.
-//! - `trial` sequences the steps of a change or a rollback.
-//! - `apply` replaces the files, and `file_checks` validates them.
-//! - `activate` runs the command and `verify` through `process`, while `observer` monitors the
-//!   services.
+//! - `guard` carries out the decisions of the rollout state machine, `rollout::Machine`.
+//! - `trial` runs the steps of a change or a rollback in order.
+//! - `apply` replaces the files.
+//! - `file_checks` runs the `check` commands on the new files.
+//! - `activate` runs the hook's command and `verify`.
+//! - `process` manages the child processes for `activate`.
+//! - `observer` monitors the affected services.
 //! - `withheld` keeps the services from being announced until they are verified.
-//! - `deferred` overlaps disk syncs with the command.
+//! - `deferred` syncs files to disk while the command runs.
 
 pub(crate) mod activate;
 pub(crate) mod apply;

@@ -19,7 +19,7 @@ use crate::client::report::read_own_report;
 use crate::client::{Client, Fault};
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN};
 
-/// The pause between two linearizable reads that probe the cluster.
+/// The pause between the linearizable reads that check whether the cluster is reachable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout for the read that checks whether the cluster is reachable. A timeout counts as an
@@ -54,8 +54,8 @@ struct UnitHistory {
     before: Option<(String, UnitState)>,
     /// The unit's state when it was first seen to have started after the hook's command.
     started: Option<UnitState>,
-    /// The time at which systemd was last asked about the unit, and the announcer's state at that
-    /// time.
+    /// The time of the last systemd query for this unit, and the state that the service's announcer
+    /// had then.
     queried: Option<(Instant, Announcement)>,
     progress: UnitProgress,
 }
@@ -227,8 +227,8 @@ fn to_status(item: &Item) -> ServiceStatus {
         _ => Announcement::Absent(item.describe()),
     };
 
-    // Treat a service as not ready yet if it is announced but its last health check failed. Either
-    // a later check passes, or the announcer withdraws the service.
+    // Treat an announced service as not ready if its last health check failed. This state is
+    // temporary: either a later check passes, or the announcer withdraws the service.
     let is_suspect = announcement == Announcement::Announced && facts.has_failed_check;
     let mut status = ServiceStatus {
         announcement,

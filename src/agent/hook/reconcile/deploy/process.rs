@@ -1,5 +1,5 @@
-//! Runs a hook's command and `verify` during a turn. Timeouts are left to the turn's state machine,
-//! because it can pause them.
+//! Runs a hook's command and `verify` during a rollout turn. The turn's state machine enforces the
+//! timeouts, because it sometimes needs to pause the countdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_millis(50);
 /// runs at a time.
 pub(crate) struct TurnProcess {
     task: JoinSet<Outcome>,
-    /// A private shutdown signal, which terminates this process without stopping the hook.
+    /// The shutdown signal for the child process alone. Sending it does not stop the hook.
     stage: watch::Sender<Stage>,
     /// The configured timeout, which is only used to report `Outcome::TimedOut`.
     limit: Duration,

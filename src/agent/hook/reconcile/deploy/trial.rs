@@ -18,11 +18,13 @@ use crate::agent::hook::reconcile::versions::UntriedSteps;
 /// The result of comparing the files on disk with a rendering.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Comparison {
-    /// Whether the files on disk match the rendering, and their command has succeeded.
+    /// Whether the files on disk match the newly rendered files, and the hook's command has
+    /// succeeded with them.
     pub(crate) is_current: bool,
     /// Whether the hook has never succeeded on this host, and none of its output files exists.
     pub(crate) is_new: bool,
-    /// Whether there is a rollback target: a previous hook version, or last good files that differ from the rendering.
+    /// Whether there is anything to roll back to: a previous version of the hook, or last good
+    /// files that differ from the newly rendered files.
     pub(crate) can_roll_back: bool,
     /// Whether a rollback would remove all output files, because none existed in the last good
     /// state.
@@ -30,7 +32,8 @@ pub(crate) struct Comparison {
 }
 
 impl Attempt {
-    /// Compares the files on disk with a rendering. An unreadable file counts as different, so that applying reports the error.
+    /// Compares the files on disk with the rendered files. An unreadable file counts as different,
+    /// so that the hook tries to replace it and reports the error.
     pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
         let plan = Arc::clone(&self.plan);
         let record = self.record.clone();
@@ -74,14 +77,16 @@ impl Attempt {
         comparing.await.unwrap_or_default()
     }
 
-    /// Records a rendering that already matches the disk as applied, and corrects modes and owners. Runs no command.
+    /// Marks `prepared` as applied when its files already match those on disk. Corrects their modes
+    /// and owners, but does not run the hook's command.
     pub(crate) async fn adopt(&mut self, prepared: Prepared) -> Result<(), ApplyError> {
         self.refresh_context();
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
-            // Record nothing, because another program has just changed a file. The hook detects
-            // that change when it next compares its files with the rendering.
+            // The files no longer match the rendering, so another program has just changed one. Do
+            // not record the rendering as applied. The hook's next check of its files will find the
+            // change.
             return Ok(());
         }
 
@@ -90,11 +95,13 @@ impl Attempt {
         self.pass(change, files).await
     }
 
-    /// Replaces the files, and runs the command and `verify`. Returns whether there was anything to
+    /// Replaces the files, and runs the command and `verify`. Returns false if there was nothing to
     /// do.
     ///
-    /// A hook with `verify`, rollback or `rollout` runs its commands even if no file differs. If an
-    /// error may have left a file changed, the command stays marked as pending.
+    /// A hook with `verify`, rollback or `rollout` runs its commands even if no file has changed.
+    ///
+    /// If this fails after it may have replaced a file, the command stays marked as pending, so
+    /// that the next attempt runs it.
     pub(crate) async fn try_state(
         &mut self,
         prepared: Prepared,
@@ -163,8 +170,8 @@ impl Attempt {
         }
 
         match self.pass(change, files).await {
-            // Only warn about the failed save, because the service is healthy and the save is
-            // retried later.
+            // If the hook's state cannot be saved, log a warning instead of failing the change. The
+            // service is healthy, and the save is retried later.
             Err(error) if self.plan.is_guarded() => {
                 (self.print)(Some(&self.plan.name), &format!("warning: {error}"))
             }
@@ -251,9 +258,9 @@ impl Attempt {
         Ok(true)
     }
 
-    /// Captures the current files for a later rollback. For a file in `change.edited`, which
-    /// another program has edited, captures the rendered content instead. Returns `None` if the
-    /// hook never rolls back.
+    /// Reads the current output files, to keep them for a later rollback. If another program has
+    /// edited a file (`change.edited`), keeps the rendered content instead of the edited content.
+    /// Returns `None` if the hook never rolls back.
     async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
         if !self.plan.rolls_back {
             return Ok(None);
@@ -266,8 +273,8 @@ impl Attempt {
         }
 
         if self.plan.at_once.is_some() {
-            // If the hook's definition has changed, discard the older rollback files. They need the
-            // old definition's commands, which are not kept.
+            // Forget the files saved for rollback if the hook's definition has changed. Restoring
+            // them would require the old definition's commands, which are no longer available.
             let previous = if self.plan.is_untried(&self.record) {
                 FileSet::default()
             } else {
@@ -289,8 +296,8 @@ impl Attempt {
         in_thread(move || FileSet::load(&plan, &record)).await
     }
 
-    /// Returns the rollback files that are held in memory, if any. They take precedence over the
-    /// rollback files on disk.
+    /// Returns the in-memory copy of the files to roll back to, if any. It takes precedence over
+    /// the copy on disk.
     fn find_unsaved_files(&self) -> Option<FileSet> {
         let TrialRecovery {
             proven, unsaved, ..
@@ -300,8 +307,8 @@ impl Attempt {
 
     /// Chooses the files for a rollback, preferring those that last succeeded on all hosts.
     ///
-    /// If a rollback to those files has just failed, they may contain obsolete values. The next
-    /// attempt then uses the files that last succeeded on this host.
+    /// If a rollback to those files has just failed, chooses the files that last succeeded on this
+    /// host instead. The older files may have failed because their values are obsolete.
     async fn choose_rollback_files(&mut self) {
         if self.recovery.proven.take().is_some() {
             return;
@@ -331,7 +338,7 @@ impl Attempt {
         comparing.await.unwrap_or(true)
     }
 
-    /// Restores the last good files, and runs no command.
+    /// Restores the last good files, without running the hook's command.
     pub(crate) async fn restore(&mut self) -> Result<(), ApplyError> {
         let plan = Arc::clone(&self.plan);
         let record = self.record.clone();
@@ -371,8 +378,8 @@ impl Attempt {
         result
     }
 
-    /// Switches to the plan of the hook version that produced the last good files. Returns the
-    /// current plan, which the caller must put back.
+    /// Replaces `self.plan` with the hook settings that produced the last good files. Returns the
+    /// replaced plan, which the caller must restore afterwards.
     fn use_rollback_plan(&mut self) -> Arc<StatePlan> {
         let plan = self.plan.for_rollback(&self.record);
         std::mem::replace(&mut self.plan, plan)
@@ -384,8 +391,9 @@ impl Attempt {
             let _ = self.save().await;
         }
 
-        // Skip the command only if it succeeded in the previous rollback attempt. A healthy service is not enough,
-        // because it may still have the bad files loaded.
+        // Skip the hook's command only if it already succeeded in the previous rollback attempt.
+        // Good health alone does not justify skipping it, because the service may still have the
+        // bad files loaded.
         let is_resumed = self.recovery.has_run_rollback
             && !self.lacks_good_files().await
             && self.has_recovered().await;

@@ -7,8 +7,8 @@ use super::apply::{Attempt, Withheld};
 use crate::agent::announce::withhold::{self, Selection, Withholding};
 
 impl Attempt {
-    /// Sets which services must not be announced. Even an empty selection has an effect: it tells
-    /// announcers that a turn is running.
+    /// Sets which services must not be announced. Writes the lease file even if `selection` is
+    /// empty, because the file also tells announcers that a rollout turn is running.
     pub(crate) fn withhold(&mut self, selection: Selection) -> io::Result<()> {
         let withheld = &mut self.recovery.withheld;
         match &withheld.lease {
@@ -30,18 +30,19 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets the services be announced again between attempts. Does nothing if services named in the
-    /// hook's `services` setting are withheld and the command has yet to succeed, so that clients
-    /// do not reach a service with unverified files.
+    /// Lets the hook's services be announced again after an attempt.
+    ///
+    /// If the command has yet to succeed, withdrawn services from the `services` setting stay
+    /// withdrawn. Clients must not reach a service whose files are unverified.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Handles the lease with which the hook's previous process may have kept services from being
-    /// announced. Keeps them unannounced if the hook's command is still pending, and otherwise
-    /// releases the lease.
+    /// Takes over the lease file with which the hook may have kept its services unannounced before
+    /// a restart. If the hook's command is still pending, the services stay unannounced. If not,
+    /// the lease is released.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {
@@ -56,8 +57,8 @@ impl Attempt {
         }
     }
 
-    /// Leaves behind the lease file that keeps the services from being announced. They then stay
-    /// unannounced until the hook's next process takes over.
+    /// Stops renewing the lease file that keeps the services unannounced, but does not delete it.
+    /// After a restart, the hook can take the lease over if it has not expired.
     pub(crate) fn abandon_lease(&mut self) {
         if let Some(lease) = self.recovery.withheld.lease.take() {
             lease.abandon();

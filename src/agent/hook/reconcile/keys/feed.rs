@@ -16,8 +16,8 @@ use crate::client::Client;
 
 pub(crate) use super::follower::FeedState;
 
-/// The maximum number of queued requests from hooks for a snapshot of their keys. Hooks wait while
-/// the queue is full.
+/// The capacity of the channel on which hooks request a snapshot of their keys. A hook waits while
+/// the channel is full.
 const REQUESTS_MAX: usize = 1024;
 
 /// The key watches that the hooks of this process share, indexed by the set of watched keys.
@@ -58,8 +58,9 @@ impl Feed {
         }
     }
 
-    /// Returns a snapshot of the keys that includes every change announced to the hooks so far.
-    /// Waits while the cluster is unreachable. Returns `None` if the feed's task has ended.
+    /// Returns a snapshot of the keys that includes every change that the hooks have been notified
+    /// of. Waits while the cluster is unreachable. Returns `None` if the background task that
+    /// watches the keys has ended.
     pub(crate) fn snapshot(&self) -> impl Future<Output = Option<Arc<Tree>>> + use<> {
         self.request(false)
     }

@@ -43,7 +43,8 @@ pub(crate) struct TreeRequest {
 /// The state of a shared watch, as published to the hooks that use it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
-    /// A counter that increases when a listing or a watch event has updated the keys.
+    /// A counter that increases whenever the cached keys are updated, by a full read or by a watch
+    /// event.
     pub(crate) version: u64,
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
@@ -57,7 +58,7 @@ pub(crate) struct FeedState {
     /// Whether a member has responded at any time.
     pub(crate) was_reached: bool,
     pub(crate) warnings: Warnings,
-    /// The warning that the user may read only a part of the keys.
+    /// The warning to show if the hook's user lacks read permission for some of the watched keys.
     pub(crate) unreadable: Option<String>,
     /// Whether any of the watched keys is missing or is an empty directory.
     pub(crate) is_empty: bool,
@@ -79,15 +80,15 @@ pub(crate) struct Follower {
     /// The cluster member that serves each watch; `None` while the watch is not established.
     members: Vec<Option<Address>>,
     phase: Phase,
-    /// The index at which the local copy of the keys last caught up, after startup or an
-    /// interruption.
+    /// The store index at which the local copy of the keys became current, after startup or after
+    /// the latest interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The next time to ask the member whether all watches have reached the barrier, which is the
-    /// index at which the next snapshot of the keys will be taken.
+    /// The next time to ask the member whether the watches have received all events up to the index
+    /// of the pending snapshot.
     probe_at: Instant,
-    /// The deadline for the watches to reach the index of the pending snapshot. If they miss it,
-    /// the keys are listed again instead.
+    /// The deadline for all watches to catch up to the index at which the next snapshot of the keys
+    /// is taken. After the deadline, the keys are read from the cluster instead.
     settle_by: Instant,
     list_at: Instant,
 }
@@ -95,7 +96,7 @@ pub(crate) struct Follower {
 /// The state of synchronization between the local copy of the keys and the cluster.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// The keys must be listed, because watch events alone cannot bring them up to date.
+    /// All keys must be reread, because watch events alone cannot bring the local copy up to date.
     NeedsListing,
     /// The events that were missed during an interruption are still arriving. Hooks get no
     /// snapshots meanwhile, because the keys are stale.
@@ -181,8 +182,8 @@ impl Follower {
                         return Ok(());
                     }
                 }
-                // Accept no new request while the watches are catching up for a snapshot. The new
-                // request may need a later index than that snapshot will have.
+                // Accept no further snapshot request while a snapshot is being prepared, because
+                // the new request may need newer keys than that snapshot will have.
                 Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
                 () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
                 () = sleep_until(self.list_at), if is_live && is_v2 => self.relist(0).await?,
@@ -191,7 +192,7 @@ impl Follower {
         }
     }
 
-    /// Handles an update from the watch at position `at`. Returns `Break` if all watches must be restarted.
+    /// Handles an update from `watches[at]`. Returns `Break` if all watches must be restarted.
     async fn handle(
         &mut self,
         update: Update,
@@ -240,8 +241,8 @@ impl Follower {
         self.subjects[0].recursive || self.subjects[0].api == Api::V3
     }
 
-    /// Stops serving snapshots to hooks, and enters `phase`. If the phase is already
-    /// `NeedsListing`, keeps that phase.
+    /// Stops serving key snapshots to hooks, and switches to `phase`. A pending `NeedsListing`
+    /// takes precedence over `phase`.
     fn interrupt(&mut self, phase: Phase) {
         if self.phase != Phase::NeedsListing {
             self.phase = phase;
@@ -251,8 +252,9 @@ impl Follower {
         }
     }
 
-    /// Brings the local copy of the keys up to `index`, at which the last watch was established.
-    /// Returns `Break` if a watch must be restarted with a different key range.
+    /// Updates the local copy of the keys to `index`, the store index at which the last of
+    /// `watches` was established. Returns `Break` if the readable key range has changed, so that a
+    /// watch must be restarted.
     async fn catch_up(
         &mut self,
         index: u64,
@@ -297,7 +299,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Lists the keys again, at the current index or later, and triggers a rendering in all subscribed hooks.
+    /// Lists the keys again, and makes all subscribed hooks render their templates. The new listing
+    /// is no older than index `at_least`, and no older than the cached keys.
     async fn relist(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         self.list(at_least.max(self.replica.index())).await?;
         self.go_live();
@@ -309,15 +312,16 @@ impl Follower {
             return;
         }
 
-        // Skip events that the last listing already includes. After a large change, they keep arriving for a while.
+        // Skip events whose changes the last full read of the keys already includes. After a large
+        // change, the watch can lag behind that read for a while.
         let index = changes.last_index();
         if index <= self.replica.parts[at].tree.index {
             return self.note_overtaken(index);
         }
 
         if self.replica.apply(at, changes) {
-            // While events are still arriving, postpone asking the member whether any are
-            // outstanding.
+            // Postpone the query that asks the member whether the watch has caught up, because
+            // events are still arriving.
             self.probe_at = self.settle_by.min(Instant::now() + PROBE_AFTER);
             if self.phase == Phase::Live {
                 self.publish(true);
@@ -354,8 +358,9 @@ impl Follower {
         });
     }
 
-    /// Serves this request and all queued requests. If no consistent snapshot is ready, sets a
-    /// barrier: an index that all watches must reach before the requests are served.
+    /// Serves `request` and all queued requests for a snapshot of the keys. If no consistent
+    /// snapshot is ready, defers the requests until all watches have reached a common index (the
+    /// barrier).
     async fn accept(&mut self, request: TreeRequest) -> Result<(), Box<KeyReadError>> {
         self.waiting.push(request);
         while let Ok(request) = self.queue.try_recv() {
@@ -364,8 +369,8 @@ impl Follower {
 
         let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
         if is_linearizable || !self.has_all_events() {
-            // Notify the other hooks if this listing finds changed keys. They would otherwise miss
-            // the change, because its watch event will be skipped as already applied.
+            // List the keys again, and notify all hooks if they have changed. The watch will not
+            // notify the hooks, because it skips events that a listing already includes.
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
@@ -378,9 +383,10 @@ impl Follower {
         Ok(())
     }
 
-    /// Chooses the store index for the next snapshot of the keys, which is `at_least` or later.
-    /// Then checks whether the watches have reached that index. Lists the keys instead if no
-    /// suitable index is available.
+    /// Starts taking a consistent snapshot of the keys, at index `at_least` or later.
+    ///
+    /// Picks an index on a transaction boundary, and checks whether all watches have reached it. If
+    /// no boundary is known, rereads all keys instead.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -395,8 +401,8 @@ impl Follower {
         }
     }
 
-    /// Returns an index that is on a transaction boundary, and is not below `at_least`. In v3,
-    /// every revision is such a boundary.
+    /// Returns an index of at least `at_least` that does not fall in the middle of a transaction.
+    /// In v3 this is `at_least` itself, because a transaction has a single revision.
     async fn find_barrier(&self, at_least: u64) -> Option<u64> {
         if self.subjects[0].api == Api::V3 {
             return Some(at_least);
@@ -408,14 +414,15 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Use the index only if the server is oxetcd. Other servers may lose events, and cannot be
-        // asked whether a watch has delivered all events up to an index.
+        // Return the index only if the server is oxetcd. The hook must later confirm that its
+        // watches have delivered all events up to this index. Other servers cannot confirm that,
+        // and may lose events.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
-    /// Asks the members whether any events are still outstanding up to the barrier, which is the
-    /// index of the next snapshot of the keys. Skips the watches that have already reached that
-    /// index.
+    /// Checks whether each watch has delivered all events up to `barrier`, the index at which the
+    /// next snapshot of the keys is taken. For a watch that has not reached that index, asks its
+    /// member whether any events are in flight.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());
@@ -430,7 +437,8 @@ impl Follower {
             }
         }
 
-        // Back off in proportion to the time already spent waiting for the events.
+        // Schedule the next check for outstanding watch events. The delay grows with the time
+        // already spent waiting.
         let waited = Instant::now() + SETTLE_MAX - self.settle_by;
         self.probe_at = Instant::now() + PROBE_AFTER.max(waited / 2);
         Ok(())
@@ -447,8 +455,8 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // The tree is up to date if no key was written or deleted since `reached`. Without
-            // writes, an unchanged key count shows that nothing was deleted.
+            // Check that no key was written or deleted since revision `reached`. A write makes
+            // `count_if_unwritten` return `None`, and a deletion lowers the count.
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));
@@ -461,16 +469,17 @@ impl Follower {
         Ok(fetch_progress(&self.client, member, &rest).await >= Some(barrier))
     }
 
-    /// Serves the requests that wait for a consistent snapshot, once every watch has reached the
-    /// index `replica.barrier`. Then applies the later events, which were buffered meanwhile.
+    /// Sends a consistent snapshot of the keys to the waiting hooks, once every watch has reached
+    /// the index `replica.barrier`. Then applies the buffered events that came after that index.
     fn pass_barrier(&mut self) {
         let reached = self.replica.reached();
         let Some(barrier) = self.replica.barrier.filter(|barrier| reached >= *barrier) else {
             return;
         };
 
-        // Give the snapshot the index of the last change to its keys. After an interrupted watch,
-        // use the store's index (`barrier`) instead, as a full reread would.
+        // Choose the snapshot's index. Normally it is the index of the last change to the watched
+        // keys. After an interrupted watch, use the store's index (`barrier`), which is what
+        // listing the keys again would return.
         let is_live = self.phase == Phase::Live;
         let index = if is_live {
             self.replica.index()
@@ -499,7 +508,8 @@ impl Follower {
     }
 }
 
-/// Returns the next item of any watch, and the position of that watch. Cancel safe.
+/// Waits for the next update from any of `watches`, and returns it with that watch's position in
+/// the slice. Cancel safe.
 async fn next_update(watches: &mut [Watch]) -> (Result<Update, ReadError>, usize) {
     let mut pending = Vec::new();
     for watch in watches {

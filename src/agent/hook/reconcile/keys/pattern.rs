@@ -116,7 +116,8 @@ fn parse_class(letters: &mut Peekable<Chars<'_>>) -> Option<Term> {
 }
 
 fn is_match(mut terms: &[Term], mut text: &str) -> bool {
-    // The position to backtrack to after a mismatch, where the last `*` consumes one more character.
+    // The position to backtrack to after a mismatch. Resuming there makes the last `*` match one
+    // more character.
     let mut retry = None;
     while let Some(letter) = text.chars().next() {
         let after = &text[letter.len_utf8()..];

@@ -10,12 +10,12 @@ use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::hook_keys::HookPrefixes;
 
-/// The watches on the prefixes that hold hook definitions. Each watch is paired with its last
-/// handled state.
+/// The watches on the prefixes that hold hook definitions. Each watch has a copy of its state as of
+/// the last `mark_seen`, for detecting new changes.
 pub(crate) struct PrefixWatch(Vec<(Rc<Feed>, FeedState)>);
 
 impl PrefixWatch {
-    /// Starts to watch the prefixes, of which there must be at least one.
+    /// Starts a recursive watch on each prefix. `prefixes` must not be empty.
     pub(crate) fn start(client: &Arc<Client>, prefixes: &HookPrefixes) -> Self {
         let feeds = Feeds::default();
         let watches = prefixes.prefixes.iter().map(|prefix| {

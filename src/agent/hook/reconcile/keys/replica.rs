@@ -1,8 +1,10 @@
-//! Combines the events of a hook's watches into consistent snapshots of its keys. This module does no I/O.
+//! Combines the events of a hook's watches into consistent snapshots of its keys. This module does
+//! no I/O.
 //!
-//! Events from different watches are not ordered, and a v2 transaction arrives as several events. A snapshot is therefore
-//! taken at a *barrier*: an index on a transaction boundary, at or after every event applied so far. Events beyond the
-//! barrier are buffered until every watch has reached it.
+//! Events from different watches are not ordered, and a v2 transaction arrives as several events.
+//! To take a snapshot, the hook therefore picks a *barrier*: a store index that splits no
+//! transaction and includes every event applied so far. Later events are buffered until all watches
+//! have reached the barrier.
 
 use std::sync::Arc;
 
@@ -17,9 +19,9 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
-    /// The changes after index `barrier`, which are buffered until a snapshot at that index is
-    /// taken. Each is paired with the position of its watch in `parts`. `Follower` limits how long
-    /// they accumulate.
+    /// The changes after index `barrier`, each with the position of its watch in `parts`. They are
+    /// buffered until the snapshot at `barrier` has been taken. A timeout in `Follower` bounds this
+    /// wait.
     held: Vec<(usize, Changes)>,
     /// The keys of all `parts`, merged into one tree. It is set only while the parts are known to
     /// be consistent with each other.
@@ -72,13 +74,13 @@ impl Replica {
         self.parts.iter().map(|part| &part.tree)
     }
 
-    /// Returns all keys, if they are known to form a consistent snapshot.
+    /// Returns a consistent snapshot of all watched keys, or `None` if none is available yet.
     pub(crate) fn snapshot(&self) -> Option<Arc<Tree>> {
         self.snapshot.clone()
     }
 
-    /// Replaces all trees with a fresh listing, which must include every change received so far.
-    /// Discards the buffered changes, and returns their highest index.
+    /// Replaces the cached keys with freshly read `trees`, which must include every change received
+    /// so far. Discards any buffered watch events, and returns the highest index among them.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -89,8 +91,8 @@ impl Replica {
         held.iter().map(|(_, changes)| changes.last_index()).max()
     }
 
-    /// Applies the changes from watch number `at`, and returns whether any were applied. While a
-    /// snapshot is pending, buffers the changes that come after its index (`barrier`).
+    /// Applies the changes from watch number `at`, and returns whether any were applied. If a
+    /// snapshot is pending at index `barrier`, changes after that index are buffered instead.
     pub(crate) fn apply(&mut self, at: usize, mut changes: Changes) -> bool {
         let last = changes.last_index();
         let limit = self.barrier.unwrap_or(u64::MAX);
@@ -103,10 +105,11 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop events at or below `reached`, because the tree is already current up to
-                // there. They can still arrive for a key that was created and then deleted:
-                // `reached` may have been advanced by querying the existing keys, which show no
-                // trace of that key.
+                // Drop events at or below `part.reached`, because the tree is already up to date at
+                // that revision.
+                //
+                // Such late events are possible because `reached` also advances when a query finds
+                // the keys unchanged. That query misses a key that was created and deleted again.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -134,8 +137,8 @@ impl Replica {
         part.reached = part.reached.max(index.min(limit));
     }
 
-    /// Takes a snapshot at `index`, which every watch must have reached. Returns the later changes
-    /// that were buffered for the snapshot, and stops buffering.
+    /// Takes a snapshot of the keys at `index`, which every watch must have reached. Returns the
+    /// changes after `index`, which were held back until the snapshot was taken.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

@@ -1,5 +1,6 @@
-//! Reconstructs an earlier version of a hook's keys, for a host that joins a halted rollout. The
-//! result is accepted only if it has the expected digest.
+//! Reconstructs an earlier version of a hook's keys, so that a host that joins a halted rollout can
+//! use the last good values. The result must match the digest that the rollout recorded for that
+//! version.
 
 use std::sync::Arc;
 
@@ -19,16 +20,16 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own v2 events or v3 revisions since the index that is being reconstructed.
     Store,
-    /// A fallback that is used if the store's history no longer reaches back to the wanted index.
-    /// The keys are rewound only as far as needed: to just before the oldest current value that was
-    /// written after that index.
+    /// A fallback for when the store's history no longer reaches back to the wanted index. It finds
+    /// the earliest current value that was written after that index, and rewinds the keys to just
+    /// before that write.
     RecentStore,
-    /// The change history that the cluster keeps for tracked prefixes.
+    /// The audit log that `etcdctl history` shows. It covers only some prefixes.
     History,
 }
 
-/// Returns the earlier version of the keys that `wanted` identifies, if the cluster can still
-/// reconstruct it.
+/// Reads the watched keys as they were at the earlier version `wanted`. Returns `None` if that
+/// version can no longer be reconstructed.
 pub(crate) async fn read_past(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -45,7 +46,8 @@ pub(crate) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // Ignore a failure, because these keys may not have changed. The digest comparison below rejects a wrong result.
+            // If rewinding fails, keep going with the keys as they are, because they may be
+            // unchanged since `wanted.index`. The digest comparison below rejects a wrong result.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),

@@ -18,8 +18,8 @@ use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
 use crate::client::watch::{Change, fetch_progress, fetch_status};
 
-/// The time without watch events after which the hook asks the member whether any events are still
-/// on their way.
+/// The time without watch events after which the hook asks the member whether any events are in
+/// flight.
 pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(10);
 
 /// The maximum wait for a watch to deliver outstanding events. If they do not arrive in time, the
@@ -29,8 +29,8 @@ pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The number of attempts that bring the listings of several keys to the same index by replaying
-/// events. Later attempts list the keys again, and compare the results.
+/// The number of attempts that use event replay to bring several listings to the same store index.
+/// Any further attempts list the keys again instead, and compare the results.
 const REPLAYS_MAX: usize = 2;
 
 #[derive(Debug, thiserror::Error)]
@@ -56,9 +56,10 @@ pub(crate) async fn read_state(
     Ok((tree.index, tree.to_state()))
 }
 
-/// Reads a consistent, linearizable snapshot with one tree per watched key in `subjects`. In v2,
-/// waits for the member to reach index `at_least`. Keys that have become unreadable keep their
-/// values from the `earlier` trees.
+/// Reads a linearizable snapshot of the watched keys, and returns one tree per item of `subjects`.
+///
+/// In v2, waits for the member to reach index `at_least`. A key that the user may no longer read
+/// keeps its value from `earlier`.
 pub(crate) async fn read_parts(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -127,12 +128,11 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Advances all trees in `parts` to the index of the last tree, by replaying events. On failure,
-/// returns the watched key whose tree could not be advanced.
+/// Brings every tree in `parts` up to the store index of the last tree, by replaying events. On
+/// failure, returns the watched key of the tree that is still behind.
 ///
-/// With `may_compare`, a tree also counts as advanced if a second listing finds it unchanged. That
-/// comparison needs no events, but misses a key that is created and deleted between the two
-/// listings.
+/// If `may_compare` is set, a tree is also accepted if listing its keys again gives the same
+/// result. That works without events, but misses a key that was created and deleted in between.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],
@@ -169,7 +169,8 @@ async fn align<'s>(
     Ok(())
 }
 
-/// Applies the v2 events up to index `until` to `tree`. Returns `None` if the member cannot confirm that it sent them all.
+/// Applies the v2 events up to index `until` to `tree`. Returns `None` if some events may be
+/// missing.
 async fn replay(
     client: &Arc<Client>,
     subject: &Subject,

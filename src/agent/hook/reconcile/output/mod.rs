@@ -39,7 +39,6 @@ pub(crate) struct Rendered {
     pub(super) owner: Owner,
 }
 
-/// The difference between a file on disk and the rendered one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
     /// The file is missing, or its content differs.
@@ -48,7 +47,7 @@ pub(super) enum Difference {
     Attributes,
 }
 
-/// A failed write of a file, or a failed read that the write needs.
+/// An I/O error while writing a file, or while reading a file in preparation for the write.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {verb} {path}: {error}")]
 pub(crate) struct WriteError {
@@ -86,15 +85,16 @@ impl WriteError {
     }
 }
 
-/// A temporary file beside the file that it will replace. It is removed on drop, unless it has been installed.
+/// A temporary file with new content, in the same directory as the file to replace. Dropping this
+/// value removes the temporary file, unless it has been installed.
 #[derive(Debug)]
 pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
     /// The new file's temporary path. The path goes through the directory descriptor in `old`, so
     /// this field must be dropped before `old`.
     temporary: TempPath,
-    /// The path of the old file. It goes through an open directory descriptor, so that another user
-    /// cannot redirect it by replacing the directory.
+    /// The path of the old file, relative to an open directory descriptor. The descriptor keeps
+    /// another user from redirecting the path by replacing the directory.
     pub(super) old: Target,
     /// The digest of the old file, or `None` if there is no old file. The digest is empty for a
     /// link, and for an unreadable or oversized file.
@@ -111,24 +111,25 @@ pub(crate) struct NewFile {
 /// extension as the destination. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
-    /// The file's path through the descriptor in `_directory`. This field must therefore be dropped
-    /// before `_directory`.
+    /// A path to the file that goes through the open descriptor in `_directory`. Dropping this
+    /// field deletes the file through that path, so it must be declared before `_directory`.
     temporary: TempPath,
     _directory: Target,
     is_copy: bool,
 }
 
 impl Rendered {
-    /// Returns whether the file on disk has this content.
+    /// Returns whether the file on disk already has the rendered content, regardless of its mode
+    /// and owner.
     pub(super) fn is_in_place(&self) -> bool {
         matches!(self.difference(), Ok(None | Some(Difference::Attributes)))
     }
 
-    /// Returns how the file on disk differs from this rendering, or `None` if the file is up to date.
+    /// Returns how the file on disk differs from this rendered file, or `None` if it is up to date.
     ///
     /// # Errors
     ///
-    /// [`WriteError`] if there is a directory or a device at its path, or a file that cannot be read.
+    /// [`WriteError`] if the destination is a directory, a device or an unreadable file.
     pub(super) fn difference(&self) -> Result<Option<Difference>, WriteError> {
         let failed = |error| self.error(error);
         let Some(dest) = open(&self.dest).map_err(failed)? else {
@@ -149,7 +150,8 @@ impl Rendered {
             return Err(failed(io::Error::other("not a regular file")));
         }
 
-        // Count a symbolic link as different, because it is replaced and never followed.
+        // Treat a symbolic link as different content, because the hook replaces a link with a
+        // regular file instead of following it.
         if !found.is_file()
             || found.len() != self.content.len() as u64
             || read_file(&dest).map_err(failed)? != self.content.as_bytes()
@@ -291,9 +293,9 @@ pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
 }
 
 impl NewFile {
-    /// Gives the new file a temporary name with the destination's extension, which the check
-    /// command may depend on. If `directory` is given, copies the file there instead of renaming
-    /// it.
+    /// Stages the new file for the `check` command, under a temporary name that keeps the
+    /// destination's extension. The command may depend on that extension. The file is copied into
+    /// `directory` if one is given, and is otherwise renamed in place.
     pub(super) fn begin_check(&self, directory: Option<&Path>) -> io::Result<CheckedFile> {
         let path = match directory {
             // Include a digest of the path, because files in different directories may have the same name.
@@ -325,7 +327,8 @@ impl NewFile {
         })
     }
 
-    /// Renames the checked file back to its temporary name, or deletes it if it was only a copy.
+    /// Reverts `begin_check` after the check command has run: renames the file back, or deletes the
+    /// copy that was made for the check.
     pub(super) fn end_check(&self, checked: CheckedFile) -> io::Result<()> {
         if !checked.is_copy {
             fs::rename(&checked.temporary, &self.temporary)?;
@@ -423,7 +426,6 @@ pub(super) fn signature(paths: &[PathBuf]) -> Signature {
     paths.iter().map(of_file).collect()
 }
 
-/// Returns the error for a file whose directory does not exist.
 pub(super) fn missing_directory(dest: &Path) -> io::Error {
     let directory = dest.parent().unwrap_or(dest).display();
     io::Error::other(format!(
@@ -494,7 +496,8 @@ fn beside(path: &Path, prefix: &str) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Opens a regular file for reading. Refuses symbolic links and pipes, which a user may have put in its place.
+/// Opens a regular file for reading. Refuses symbolic links and pipes, which an untrusted user may
+/// have planted at `path`.
 pub(super) fn open_file(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new()
         .read(true)

@@ -1,5 +1,5 @@
-//! Waits for the content of a template file that has just become empty. `cp` and `scp` truncate a
-//! file before writing it, and a rendering at that moment would empty the output file.
+//! Delays rendering if a template file has just become empty. `cp` and `scp` truncate a file before
+//! writing it, and rendering at that moment would produce an empty output file.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -74,7 +74,8 @@ async fn wait_until_settled(source: &Path) {
     }
 }
 
-/// Returns whether a file was truncated recently. It uses ctime, so it also works if the hook started after the truncation.
+/// Returns whether a file was recently truncated to zero bytes. The file's ctime gives the time, so
+/// a truncation from before the hook started is detected too.
 fn is_newly_empty(source: &Path) -> bool {
     source.metadata().is_ok_and(|found| {
         let age = status::now().abs_diff(found.ctime().cast_unsigned());

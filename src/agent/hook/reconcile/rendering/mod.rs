@@ -1,8 +1,9 @@
 //! Renders a hook's templates in memory, without changing any file.
 //!
-//! `render` reads the templates, and `prepare` renders them from one snapshot of the keys. `latest`
-//! cancels a rendering when newer keys arrive, and `empty_source` waits for a template that is
-//! being copied.
+//! - `render` reads the templates and passes them to the sandbox.
+//! - `prepare` renders all of them from one snapshot of the keys.
+//! - `latest` cancels a rendering when newer keys arrive.
+//! - `empty_source` waits while a template file is empty because it is being overwritten.
 
 pub(crate) mod empty_source;
 pub(crate) mod latest;

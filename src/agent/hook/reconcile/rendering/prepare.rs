@@ -26,7 +26,8 @@ pub(crate) use super::render::PrepareError;
 pub(crate) struct Prepared {
     /// The store index of the snapshot.
     pub(crate) index: u64,
-    /// The digest of the watched keys; empty for a hook with templates.
+    /// The digest of the watched keys. Empty for a hook with templates, which compares its rendered
+    /// files instead.
     pub(crate) tree: String,
     /// The digest by which a rollout identifies these keys; empty for a hook without `rollout`.
     pub(crate) state: String,
@@ -36,15 +37,17 @@ pub(crate) struct Prepared {
     pub(crate) is_partial: bool,
     /// The part of the watched keys that the hook lacks permission to read or watch, if any.
     pub(crate) gap: Option<Gap>,
-    /// The details of why the hook must not apply these keys. Set if the cluster was replaced, and
-    /// the new cluster lacks keys that the hook used.
+    /// The reason why the hook must not apply this snapshot. Set if the cluster was replaced by a
+    /// new one that lacks keys that the hook used.
     pub(crate) hold: Option<Hold>,
-    /// Whether the key that defines this hook now holds a different version than the running one.
+    /// Whether the hook's definition, which is stored in a key, differs from the definition that is
+    /// running.
     pub(crate) is_outdated: bool,
     pub(crate) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The templates' warnings. They never quote a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
-    /// The digest of the rendered files or of the error. Without templates, it is the digest of the keys.
+    /// The digest of the rendered files, or of the error if rendering failed. For a hook without
+    /// templates, it is the digest of the keys.
     pub(crate) digest: String,
     /// The metadata of the hook's output and source files, for detecting later edits. It is taken
     /// before the templates are read.
@@ -53,26 +56,29 @@ pub(crate) struct Prepared {
     pub(crate) sources: SourceCheck,
 }
 
-/// The result of reading a hook's file and keys again, for `rollout wait`.
+/// The result of rereading a hook's file and keys. `etcdctl rollout wait` requests this, to confirm
+/// that the host is up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SourceCheck {
     /// The digest of the hook's settings and template files.
     pub(crate) digest: String,
-    /// The number of the latest `rollout wait` request for which the hook file and keys were
-    /// reread.
+    /// The sequence number of the latest request from `etcdctl rollout wait` that this hook has
+    /// answered, by rereading its file and keys.
     pub(crate) confirmed: u64,
-    /// Whether the hook file has changed on disk, which keeps this hook from confirming a newer
-    /// `rollout wait` request.
+    /// Whether the hook file on disk differs from the running version. If so, the hook does not
+    /// tell `rollout wait` that it is up to date.
     pub(crate) is_outdated: bool,
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates in response to `rollout wait`.
+    /// Hashes the hook's settings and templates, and answers the latest probe. A probe is a
+    /// numbered request from `rollout wait` to confirm that the hook is up to date.
     ///
-    /// `probe` is the number of the new request, and `confirmed` is the number of the last
-    /// confirmed request. The new request is not confirmed if the hook file has changed on disk.
+    /// `probe` is the latest probe, and `confirmed` is the last one that the hook has confirmed. A
+    /// new probe stays unconfirmed if the hook file has changed on disk.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
-        // Use a constant digest for a hook that is defined in a key, because changes to its text count as key changes.
+        // Use a constant digest if the hook's definition is stored in a key. Edits to that
+        // definition are already detected as key changes.
         if plan.hook.source.is_some() {
             return Self {
                 digest: digest([SOURCE_NAME.as_bytes()]),
@@ -182,8 +188,8 @@ async fn try_prepare(
     .await
 }
 
-/// Renders templates in the sandbox. Uses and updates `plan.order_verdicts`, which caches whether
-/// the output depends on the order of mappings.
+/// Renders templates in the sandbox process. Also maintains `plan.order_verdicts`, a cache of
+/// whether each template's output depends on the key order in mappings.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,

@@ -51,7 +51,7 @@ impl PrepareError {
         error.summary()
     }
 
-    /// Returns the warnings that a template had before it failed.
+    /// Returns the warnings that rendering produced before this error occurred.
     pub(crate) fn warnings(&self) -> &[String] {
         let Self::Render(SandboxError::Template(error)) = self else {
             return &[];
@@ -105,7 +105,8 @@ impl<'h> Templates<'h> {
         })
     }
 
-    /// Reads each template. Without a tree, skips the templates that are stored in keys.
+    /// Reads the text of each template. Templates that are stored in keys are looked up in `tree`,
+    /// or skipped if `tree` is `None`.
     pub(crate) fn read_each(
         &self,
         tree: Option<&Tree>,
@@ -137,7 +138,8 @@ impl<'h> Templates<'h> {
             }
         };
 
-        // Hide the service's environment from templates in keys, because it may hold credentials that a key's writer must not see.
+        // Give a template that is stored in a key only the variables that the hook itself sets.
+        // This process's environment may hold credentials that the key's writer must not see.
         let environment = if is_in_key(template) {
             self.hook.environment.iter().cloned().collect()
         } else {
@@ -165,8 +167,8 @@ pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareEr
     Ok(compile(Task::Check, templates)?)
 }
 
-/// Returns notes about possible type mistakes, for use when the hook's keys cannot be read. The
-/// hook must already have passed [`check_templates`].
+/// Guesses at type mistakes from the templates' text alone, and returns warnings. Used when the
+/// hook's keys cannot be read. The hook must already have passed [`check_templates`].
 pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     Templates::from_plan(plan)
         .read_each(None)
@@ -211,8 +213,8 @@ fn compile_one(
     )
 }
 
-/// Compiles templates, and returns their warnings. Compilation runs in the sandbox, like rendering,
-/// because the compiler evaluates constant expressions.
+/// Compiles templates, and returns their warnings. Runs in the sandbox, because the compiler
+/// evaluates constant expressions, which can use as much time and memory as rendering.
 pub(crate) fn compile(
     task: Task,
     templates: Vec<JobTemplate>,

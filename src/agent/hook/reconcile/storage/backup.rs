@@ -18,7 +18,8 @@ use crate::host::atomic_file;
 /// The prefix of the backups that releases up to 0.2.0 kept beside the files.
 const OLD: &str = ".etcd-old-";
 
-/// Returns the path of a file's backup, or `None` if a backup would copy a possible secret from a tmpfs to a disk.
+/// Returns the path for the backup of `dest`. Returns `None` if `dest` is on a tmpfs and the backup
+/// would be on a disk, because the file may contain secrets.
 pub(crate) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     let directory = plan.state.with_file_name("backups");
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
@@ -86,8 +87,9 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         .filter_map(|dest| dest.parent())
         .collect();
 
-    // Scan whole directories, to also find the backups of files that no hook renders any more. A
-    // service could load those backups by mistake too.
+    // Find the backups that old releases left beside the rendered files, where a service could load
+    // them by mistake. Scan whole directories, to include backups of files that are no longer
+    // rendered.
     for entry in directories
         .into_iter()
         .flat_map(fs::read_dir)

@@ -1,4 +1,5 @@
-//! Prevents two hooks from writing the same file, using lock files in the state directory that all hook services share.
+//! Prevents two hooks from writing the same file. The lock files are in the shared state directory,
+//! so this also works across processes.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -36,12 +37,12 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Transfers the `is_command_pending` flag to the new name when a hook that is defined in a key is
-/// renamed. Without the flag, the renamed hook could find its files up to date, skip the command,
-/// and leave the service down.
+/// Carries `is_command_pending` over from a renamed hook's old state file. Applies only to hooks
+/// that are defined in keys. Without the flag, the renamed hook could find its files up to date,
+/// skip the command, and leave the service down.
 ///
-/// Call this before [`claim`], which overwrites the old name in the lock files. The record is saved
-/// at once, because the old name cannot be looked up again.
+/// The old name is read from the lock files, so call this before [`claim`] overwrites them. For the
+/// same reason, this saves `record` at once.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,
@@ -55,8 +56,8 @@ pub(crate) fn inherit_pending_command(
     file.save(record).map_err(StateError::Write)
 }
 
-/// Returns whether another hook last wrote one of this hook's output files, and then stopped before
-/// its command had succeeded.
+/// Returns whether another hook has left one of this hook's output files half applied. That hook
+/// wrote the file last, but stopped before running its own command successfully.
 fn has_unfinished_predecessor(plan: &StatePlan) -> bool {
     plan.resolved_dests().into_iter().any(|dest| {
         let path = to_path(plan, &dest);

@@ -17,16 +17,17 @@ use crate::agent::hook::reconcile::output::{self, Rendered, Signature, WriteErro
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::fleet::report::Drift;
 
-/// Detects external changes to a hook's output files, and remembers its last inspection of them.
+/// A detector of changes that other programs make to a hook's output files.
 #[derive(Default)]
 pub(crate) struct DriftDetector {
     signature: Signature,
     /// The digest that each output file was expected to have at the last inspection.
     written: BTreeMap<PathBuf, String>,
-    /// The files that an inspection has found. The value is true once the file was seen with the
-    /// template's `mode` and `owner`.
+    /// The output files that have existed at some point since the hook started. Each maps to
+    /// whether the file has been seen with its configured `mode` and `owner`.
     seen: BTreeMap<PathBuf, bool>,
-    /// Whether the last inspection found drift, and [`correct_attributes`] has not run since.
+    /// Whether [`correct_attributes`] still has to run because the last inspection found externally
+    /// changed files.
     pub(crate) needs_correction: bool,
 }
 
@@ -44,9 +45,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // For each file that the hook has rewritten, forget that it had the template's `mode` and
-        // `owner`. A rollback may restore an older `mode`, which must not be reported as an
-        // external change.
+        // Reset the tracking of mode and owner for each file that the hook has rewritten. A
+        // rollback may restore an older mode, which must not be reported as another program's
+        // change.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -118,8 +119,8 @@ impl DriftDetector {
     }
 }
 
-/// Returns whether `drift: report` forbids overwriting a file. External edits are preserved until
-/// the rendering differs from what the hook last wrote.
+/// Returns whether `drift: report` forbids overwriting a file. With that setting, external edits
+/// are kept until the template produces different content than the hook last wrote.
 pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
     plan.leaves_edits()
         && record.find_written(&file.dest) == Some(digest([file.content.as_bytes()]).as_str())
@@ -129,9 +130,8 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
             .is_ok_and(|found| found.is_file())
 }
 
-/// Restores the `mode` and `owner` of files that another program has changed. Does not wait for a
-/// rollout turn, because an exposed secret would then stay readable for as long as the rollout is
-/// halted.
+/// Restores the configured `mode` and `owner` of output files after another program has changed
+/// them. Runs without a rollout turn, so that a halted rollout cannot leave a secret exposed.
 pub(crate) fn correct_attributes(
     plan: &StatePlan,
     record: &RenderRecord,
@@ -150,9 +150,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // If the hook uses rollbacks, skip a file whose configured `mode` or `owner` differs from
-        // its last good version. Applying that setting could repeat the change that was rolled
-        // back.
+        // Skip the file if the configured `mode` or `owner` differs from the one saved for
+        // rollback. That setting may just have been rolled back, and must not be applied again
+        // here.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -185,13 +185,12 @@ fn merge(
     };
 
     match found {
-        // This edit is already recorded, so keep its original time. The new time comes from the
-        // file's ctime, which a `chmod` or the restore after a failed check also advances.
+        // The same edit was found again, so keep the existing record and its time. `found.time` is
+        // the file's ctime, which may have advanced since the edit, for example through a `chmod`.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // The external edit is gone, because someone reverted it or a new rendering replaced it.
-        // Drop the record instead of marking it as restored, because `drift: report` never restores
-        // content.
+        // Forget an external edit that has disappeared under `drift: report`. In that mode the hook
+        // never restores content, so marking the edit as restored would be wrong.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         None => Some(ForeignChange {
             is_restored: true,

@@ -24,7 +24,7 @@ use crate::agent::hook::reconcile::template::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use crate::host::extended_attributes::ExtendedAttributes;
 
-/// The version of the `NAME.good` file format.
+/// The format version of `<hook>.good`, which stores the files for a rollback.
 const FORMAT: u32 = 1;
 
 /// A snapshot of a hook's output files, by path.
@@ -82,8 +82,8 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // Prefer the files on disk if they match the state file's digests. They may have been applied successfully
-        // while the disk was too full to save them as the last good files.
+        // Use the installed files if they match the state file's digests and the saved copies do
+        // not. The copies can be stale if the disk was full after the last successful change.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -143,16 +143,19 @@ impl FileSet {
         Ok(())
     }
 
-    /// Replaces a file's content in this set with the rendered content, so that an external edit is never saved as good.
+    /// Stores the rendered content of `file` in this set, in place of the content read from disk.
+    /// This keeps an external edit from being saved as the last good version.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(&file.content);
         }
     }
 
-    /// With `drift: report`, removes externally edited files from this set, so that a rollback
-    /// preserves the edits. Keeps a file if the hook itself last wrote something other than the
-    /// version in this set.
+    /// Removes the files that another program has edited from this set, so that a rollback
+    /// preserves the edits. Applies only with `drift: report`.
+    ///
+    /// A file stays in the set if the hook has since written different content to it, because the
+    /// rollback must undo that write.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
@@ -176,8 +179,8 @@ impl FileSet {
             .collect()
     }
 
-    /// Makes this set the successor of the `previous` good files, and takes over their rollback
-    /// history. `state` is the digest of the keys from which this set was rendered.
+    /// Records that these files replace `previous` as the last good files, and carries over the
+    /// rollback history. `state` is the digest of the keys from which these files were rendered.
     pub(crate) fn follow(&mut self, previous: Self, state: &str) {
         let replaced = previous.to_contents();
         self.lineage = previous.lineage;
@@ -187,11 +190,11 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the previous set of good files, unless both of these conditions make it useful for
-    /// a rollback:
+    /// Keeps the previous set of good files only if a rollback could use it. That requires both of
+    /// these conditions:
     ///
-    /// - It was rendered from `proven`, the version of the keys that succeeded on all hosts.
-    /// - It differs from `wanted`, the files about to be applied.
+    /// - The set was rendered from `proven`, the version of the keys that succeeded on all hosts.
+    /// - The set differs from `wanted`, the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self
@@ -203,8 +206,9 @@ impl FileSet {
         }
     }
 
-    /// Returns the set of files that was applied successfully before this set, but with this set's
-    /// modes and owners. Returns `None` if the earlier set was not kept, or had different paths.
+    /// Returns the older version of these files that was kept for a rollback. Only the contents are
+    /// older: modes and owners come from `self`. Returns `None` if no older version was kept, or if
+    /// it had different paths.
     pub(crate) fn into_earlier(mut self) -> Option<Self> {
         let (lineage, mut contents) = self.lineage.into_earlier()?;
         self.lineage = lineage;
@@ -341,8 +345,8 @@ impl Entry {
 
                 match atomic_file::create_with(&new, &content[..], attributes, extended.as_ref()) {
                     Ok(_) => output::install(&new, &path)?,
-                    // On a full disk, overwrite the bad file to reuse its blocks. This is not atomic,
-                    // but an interrupted rollback runs again.
+                    // If the disk is full, overwrite the current file in place to reuse its blocks.
+                    // This is not atomic, but an interrupted rollback runs again.
                     Err(error)
                         if atomic_file::is_full(&error)
                             && path

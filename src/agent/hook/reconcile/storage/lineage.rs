@@ -1,25 +1,28 @@
 //! Keeps the files that last succeeded on all hosts of a rollout, as a rollback target.
 //!
-//! A host's most recent good files were verified only on that host, and may still fail later. So
-//! the host also keeps the previous set of files. At the host's next turn, the cluster tells it
-//! which of the two sets has succeeded on all hosts. That set is called *proven*.
+//! A host's newest working files were verified only on that host, and may still fail elsewhere. The
+//! host therefore keeps the previous version too. At the host's next turn, the cluster tells it
+//! which version has succeeded on all hosts.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum number of key versions remembered as having rendered the same files.
+/// The maximum number of versions of the keys that are remembered for one set of rendered files.
+/// Several versions can produce identical files.
 const VERSIONS_MAX: usize = 16;
 
 /// The content of each file, in base64.
 pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
-/// The history of the last good files: the key versions that they were rendered from, and the files
-/// that they replaced. Releases older than 0.4.0 ignore this history, and drop it when they save.
+/// The rollback history of a hook's last good files. It records which versions of the keys produce
+/// those files, and may keep one older set of files.
+///
+/// Releases older than 0.4.0 ignore this history, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// A digest for each version of the keys that rendered to the last good files, newest first.
+    /// The digests of the key versions that all produced the last good files, newest first.
     values: Vec<String>,
     earlier: Option<EarlierFiles>,
 }
@@ -44,7 +47,8 @@ impl Lineage {
         }
     }
 
-    /// Records that the keys with the digest `state` render the last good files.
+    /// Records that the version of the keys with digest `state` produces the last good files when
+    /// rendered.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -52,11 +56,11 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Drops the older set of files in `earlier`, unless a rollback to `state` needs it. `state` is
-    /// the digest of the keys that last succeeded on all hosts.
+    /// Discards the older files in `self.earlier` unless a rollback needs them.
     ///
-    /// The older files are needed only if they were rendered from `state` and the last good files
-    /// were not.
+    /// `state` is the digest of the keys that last succeeded on all hosts. A rollback needs the
+    /// older files only if they were rendered from those keys, and this host's last good files were
+    /// not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -70,8 +74,8 @@ impl Lineage {
         }
     }
 
-    /// Returns the history and contents of the set of files that the last good files replaced, or
-    /// `None` if that set was not kept.
+    /// Returns the older version of the files that was kept for a rollback, with the lineage of
+    /// that version. Returns `None` if only the last good files are kept.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((
@@ -84,8 +88,8 @@ impl Lineage {
     }
 }
 
-/// Returns the first of the two digests in a `View::state` string. It covers only keys with values,
-/// so all hosts agree on it; see `View::has_values_of`.
+/// Returns the first of the two digests in a `View::state` string. Unlike the second digest, it
+/// ignores empty directories, about which hosts may disagree. See `View::has_values_of`.
 fn to_values(state: &str) -> String {
     state.split('+').next().unwrap_or_default().to_owned()
 }

@@ -1,8 +1,8 @@
-//! Records the cluster and the keys from which a hook renders its files. If a replacement cluster
-//! lacks those keys, the hook is put *on hold* and keeps its files.
+//! Records the cluster and the keys from which a hook renders its files. If the cluster is later
+//! replaced by one that lacks those keys, the hook pauses and keeps its files.
 //!
-//! The record is `NAME.origin`, beside the state file. It is written before the hook acts, so it
-//! also covers files whose command has not succeeded.
+//! The record is the file `<name>.origin`, beside the state file. It is written before the hook
+//! changes any file, so it exists even if the hook's command then fails.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -36,8 +36,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Records the cluster of `tree` and a sample of its key names. Skips the write if both are
-    /// unchanged.
+    /// Saves the ID of the cluster that `tree` was read from, and a sample of the tree's key names.
+    /// Skips the write if both are unchanged.
     pub(crate) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
         let sample = tree.parts().iter().flat_map(|part| {
             let keys = part.list_keys();
@@ -67,9 +67,10 @@ impl Origin {
     }
 }
 
-/// Returns why the hook must pause instead of applying `tree`, if the cluster was replaced and
-/// lacks the hook's keys. `files` holds the files rendered from `tree`, or `None` if rendering
-/// failed.
+/// Checks whether the cluster was replaced by one that lacks the hook's keys. If so, returns the
+/// details, and the hook must pause instead of applying `tree`.
+///
+/// `files` holds the files rendered from `tree`, or `None` if rendering failed.
 pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
     if !plan.has_templates() {
         return None;
@@ -103,14 +104,13 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // Decide whether the presence of `key` alone shows that the hook's keys are back. That is so in
-    // two cases:
+    // A single key shows that the new cluster has the hook's data in two cases:
     //
     // - The key has no TTL or lease, so an operator must have written it.
-    // - The cluster received all keys at once, as from a backup.
+    // - The cluster received all its keys at once, for example from a backup.
     //
-    // If no key qualifies, wait for all keys, because announcers return one by one and a load
-    // balancer needs all of them.
+    // In other cases the hook must wait for every key. Announcers rewrite their keys one by one,
+    // and a load balancer must not get a partial backend list.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {
@@ -118,8 +118,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record the hook's keys, so pause the hook unless some
-        // current key shows that the data is back.
+        // Releases up to 0.2.0 did not record which keys the hook used. Without that list, pause
+        // the hook unless at least one existing key passes the `suffices` test above.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

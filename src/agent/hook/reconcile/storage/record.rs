@@ -40,12 +40,13 @@ pub(crate) struct RenderRecord {
     pub(crate) index: u64,
     /// The digest of the keys that were last applied.
     pub(crate) tree: String,
-    /// The digests of the files that the hook has written, by path. A digest is empty while its file is being replaced.
+    /// The digest of each file that the hook has written, by path. The digest is an empty string
+    /// while the file is being replaced.
     pub(crate) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
-    /// The digest of each file before the pending change. A file is backed up only if it still has
-    /// this digest, so that an unverified file never replaces the backup of the working one.
+    /// The digest that each file had before the pending change. Only a file that still matches is
+    /// backed up, so that a retry cannot overwrite the good backup with unverified content.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) working: BTreeMap<PathBuf, String>,
     /// Whether the hook was known to have read permission for all its watched keys when it last
@@ -58,7 +59,9 @@ pub(crate) struct RenderRecord {
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
-    /// The digest of an attempt that was interrupted after its command had succeeded. Release 0.2.0 ignores this field.
+    /// The digest of the files and settings of a change that was interrupted after its command had
+    /// succeeded. It lets the hook resume that change without rerunning the command. Release 0.2.0
+    /// ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
     /// The last external change to each output file. Release 0.3.0 ignores this field.
@@ -94,7 +97,7 @@ pub(crate) struct ForeignChange {
     pub(crate) is_restored: bool,
 }
 
-/// The way in which a file differs from the one that the hook has written.
+/// A kind of external change to a file that the hook has written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Deviation {
@@ -106,7 +109,6 @@ pub(crate) enum Deviation {
     Attributes,
 }
 
-/// The reason why `hook retry` failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RetryError {
     #[error("cannot use {0}: {1} (is it a hook with templates that has run on this host?)")]
@@ -120,7 +122,8 @@ pub(crate) enum RetryError {
 }
 
 impl RenderRecord {
-    /// Reads a state file without locking it. Returns an empty record if the file is missing, damaged or not private.
+    /// Reads a state file without locking it. Returns an empty record if the file is missing or
+    /// damaged, or has an unsafe owner or mode.
     pub(crate) fn peek(path: &Path) -> Self {
         if check_private_file(path).is_err() {
             return Self::default();
@@ -139,23 +142,23 @@ impl RenderRecord {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // A state file without `format` was written for a hook that had no `verify`. Record that
-        // fact, so that a newly added `verify` is detected as an edit.
+        // The old format (no `format` field) is only used by hooks without `verify`. Store
+        // `NO_VERIFY`, so that a `verify` added since then is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard the saved progress if rollback was turned off, or if the hook now uses none of
-        // `verify`, rollback and `rollout`. A pending command still runs, because it is recorded
-        // separately.
+        // Discard the saved progress of an unfinished change if the new settings cannot use it:
+        // rollback was turned off, or the hook no longer has `verify`, rollback or `rollout`. A
+        // pending command is recorded separately, and still runs.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
 
-        // Treat an interrupted change as finished if no command is pending, because the change
-        // either touched no file or has succeeded. Resuming it would be unsafe, because the host
-        // may already have given up its turn.
+        // Treat an interrupted change as finished if the hook's command is not pending. In that
+        // case, the change either touched no file or has already succeeded. Resuming it would be
+        // unsafe, because the host may have given up its turn.
         if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
             self.progress = Some(Progress::Settled);
         }
@@ -172,9 +175,11 @@ impl RenderRecord {
         digest.filter(|digest| !digest.is_empty())
     }
 
-    /// Clears the recorded digest of each file that is about to be replaced, meaning that its
-    /// digest in `next` differs. If the hook crashes during the replacement, it then does not
-    /// mistake its own writes for external edits.
+    /// Forgets the recorded digests of the files that are about to be replaced. `next` holds the
+    /// new digests.
+    ///
+    /// This keeps the hook from mistaking its own writes for external edits if it crashes during
+    /// the replacement.
     pub(crate) fn forget_replaced(&mut self, next: &BTreeMap<PathBuf, String>) {
         for (dest, digest) in &mut self.files {
             if next.get(dest).is_some_and(|next| next != digest) {
@@ -215,8 +220,8 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse to retry a hook with `rollout` locally, because its failure has halted all hosts. Such
-    // a hook is recognized by its non-empty `view.state`.
+    // Refuse if the hook uses `rollout`, which a non-empty `view.state` indicates. Its failure has
+    // halted all hosts, so the retry must go through the cluster.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -235,13 +240,16 @@ pub(crate) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Locks the file and reads it. A file that is damaged, or belongs to another key, counts as missing: the hook then
-    /// compares its rendering with the existing files. A pending command stays pending even if the key has changed.
+    /// Locks and reads the hook's state file.
+    ///
+    /// Starts a fresh record if the file is damaged, and normally also if the watched `key` has
+    /// changed. The hook then compares its rendered files with those on disk. A pending command
+    /// survives a change of `key`.
     ///
     /// # Errors
     ///
-    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another process has the lock,
-    /// [`StateError::Later`] if a later release has written the file.
+    /// [`StateError::Lock`] if the lock file cannot be opened, [`StateError::InUse`] if another
+    /// process has the lock, [`StateError::Later`] if a later release has written the file.
     pub(crate) fn open(path: &Path, key: &str) -> Result<(Self, RenderRecord), StateError> {
         let lock = Lock::take(path)?;
         let text = std::fs::read_to_string(path).unwrap_or_default();
@@ -251,9 +259,9 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // A record is normally reset when the hook's first watched key changes. Keep it for a hook
-        // whose definition is stored in the cluster, because the record holds the previous
-        // definition, which a rollback needs.
+        // The record is reset below if the hook was edited to watch a different key. Prevent that
+        // reset for a hook that is defined in the cluster, because a rollback needs the previous
+        // definition from this record.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }

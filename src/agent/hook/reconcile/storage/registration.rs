@@ -34,8 +34,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
     format: u32,
-    /// The directory of the hook's file, which is read to find out whether the hook still belongs
-    /// to the rollout.
+    /// The directory that contains the hook file. It is read again later, to check whether the hook
+    /// still takes part in the rollout.
     directory: PathBuf,
     group: Group,
 }
@@ -47,8 +47,8 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Records that a hook in `directory` has joined the rollout `group`, by writing and locking a
-    /// file beside the `state` file.
+    /// Records that a hook has joined the rollout `group`, by writing and locking a marker file
+    /// next to the state file `state`. `directory` is the directory of the hook's file.
     pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
@@ -79,7 +79,8 @@ impl Note {
         (note.format == FORMAT).then_some(note)
     }
 
-    /// Returns whether the hook was removed, lost its `rollout`, or changed its key. Returns false for an invalid hook file.
+    /// Returns whether this registration is obsolete: the hook was removed, no longer sets
+    /// `rollout`, or watches another key. Returns false if the hook file is invalid.
     fn is_obsolete(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         if !HookDirectory::has_file(&self.directory, name) {
@@ -90,9 +91,9 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether a hook that is defined in a key no longer belongs to the recorded rollout.
-    /// After an edit, the hook stays in its old rollout until the new definition has been applied
-    /// successfully.
+    /// Returns whether this rollout registration is obsolete, for a hook that is defined in a key.
+    /// That is the case if the hook was removed, or was edited to leave the rollout. An edit of a
+    /// state hook counts only once the new definition has been applied successfully.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {
@@ -136,9 +137,9 @@ pub(crate) async fn keep_leaving(state: &Path, client: &Client, wake: &Notify, p
     }
 }
 
-/// Leaves the rollouts that this host no longer belongs to, because their hook file was removed or
-/// changed. The registration files in the `state` directory identify them. Returns false if a
-/// request must be retried.
+/// Unregisters this host from the rollouts of hooks that were removed or reconfigured. Finds those
+/// rollouts through the registration files in the `state` directory. Returns false if a request
+/// must be retried.
 pub(crate) async fn leave_obsolete(
     state: &Path,
     client: &Client,
@@ -157,8 +158,8 @@ pub(crate) async fn leave_obsolete(
             continue;
         };
 
-        // Skip a registration whose file is locked, because the hook is still running and must keep
-        // its turn.
+        // Do not leave the rollout if the registration file is locked. The lock means that the hook
+        // is still running, and must not lose its turn.
         let Ok(_lock) = Lock::take(&path) else {
             continue;
         };

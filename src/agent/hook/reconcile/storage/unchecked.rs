@@ -46,7 +46,8 @@ enum OldFile {
 }
 
 impl UncheckedFiles {
-    /// Puts all new files in place, or none.
+    /// Installs the new files so that the hook's `check` can run on them, and keeps the old files
+    /// for restoring. Installs either all files or none.
     pub(crate) fn install(plan: Arc<StatePlan>, new: &[NewFile]) -> Result<Self, WriteError> {
         let path = to_journal_path(&plan);
         let dests = new.iter().map(|file| file.dest.clone()).collect();
@@ -126,13 +127,15 @@ impl Journal {
     }
 }
 
-/// Returns whether any installed output file may not have passed the hook's `check` yet.
+/// Returns whether new files were installed for the hook's `check`, and have been neither accepted
+/// nor reverted yet.
 pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }
 
-/// Restores the files that were replaced provisionally for the hook's `check`, as listed in
-/// `NAME.unchecked`. Returns whether that list existed. The call is safe to repeat after a crash.
+/// Restores the old files that were temporarily replaced to run the hook's `check`. The journal
+/// `NAME.unchecked` lists those files. Returns whether the journal existed. Safe to repeat after a
+/// crash.
 pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
     let path = to_journal_path(plan);
     let journal = match fs::read(&path).and_then(|bytes| Journal::parse(&bytes)) {
@@ -184,8 +187,8 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
         },
     }
 
-    // Remove the saved link to the old file. It still exists if `dest` was never replaced, or if
-    // `dest` is a mount point.
+    // Remove the backup of the old file. The backup is left over if `dest` was never replaced, or
+    // if `dest` is a mount point.
     remove_if_exists(&kept)?;
     sync_directory_of(&target)
 }

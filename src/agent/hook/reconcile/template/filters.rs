@@ -1,8 +1,9 @@
-//! The filters and tests of templates. This module does no I/O.
+//! The Jinja filters and tests that templates can use. This module does no I/O.
 //!
-//! MiniJinja's filters treat a missing value as empty, and spell booleans as Python does. Each
-//! filter therefore has a wrapper that checks its input. A wrapper cannot have the same name as its
-//! filter, so the `source` module rewrites templates to call the wrappers.
+//! MiniJinja's filters silently treat an undefined value as empty, and print booleans as `True` and
+//! `False`. To prevent that, they are wrapped in filters that check the input first. A wrapper
+//! needs a different name from the filter that it calls, so the `source` module rewrites templates
+//! to use the wrappers' names.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,8 +22,9 @@ pub(crate) use super::text::{CHECKED, OPERAND};
 /// around the subject of a slice, such as `x` in `x[1:]`.
 pub(crate) const DEFINED: &str = "__defined";
 
-/// The name of an internal template function that stores a flag and returns the previous flag. It
-/// works around MiniJinja, which wrongly runs a loop's `else` after a `break` at the first item.
+/// The name of an internal template function that tracks whether a loop hit `break` on its first
+/// item. MiniJinja would wrongly run the loop's `else` block in that case. The function stores a
+/// flag, and returns the flag's previous value.
 pub(crate) const BROKE: &str = "__broke";
 
 /// The filters whose input is converted to a string before they run.
@@ -33,12 +35,14 @@ const OF_TEXT: &[&str] = &[
     "string", "striptags", "title", "trim", "truncate", "upper", "urlencode", "wordcount", "wordwrap", "quote", "regex_replace",
 ];
 
-/// Filters that use every item of their input, so that an undefined item is an error.
+/// The filters that read every item of their input, and therefore fail if any item is undefined.
 #[rustfmt::skip]
 const OF_ITEMS: &[&str] = &["join", "max", "min", "pprint", "sum", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "tojson"];
 
-/// Filters that only need a defined input. Undefined items of the input are passed on, so that `select` can drop them.
-/// `default` is in no list, because it accepts an undefined input.
+/// Filters whose input must be defined, but may contain undefined items. This lets a template drop
+/// such items with `select`.
+///
+/// The `default` filter is not checked at all, because its purpose is to accept an undefined input.
 #[rustfmt::skip]
 const OF_VALUE: &[&str] = &[
     "abs", "attr", "batch", "bool", "chain", "count", "dictsort", "filesizeformat", "first", "float", "groupby", "int",
@@ -50,12 +54,12 @@ fn checked_names() -> impl Iterator<Item = &'static str> {
     [OF_TEXT, OF_ITEMS, OF_VALUE].into_iter().flatten().copied()
 }
 
-/// Returns whether the filter `name` is one of those that are wrapped to validate their arguments.
+/// Returns whether the filter `name` has a wrapper that validates its arguments.
 pub(crate) fn is_checked(name: &str) -> bool {
     checked_names().any(|known| known == name)
 }
 
-/// Adds all filters, tests and methods.
+/// Registers the filters, tests and methods that templates can use.
 pub(crate) fn add(engine: &mut Environment<'static>) {
     minijinja_contrib::add_to_environment(engine);
     engine.set_unknown_method_callback(call_method);
@@ -263,8 +267,8 @@ fn add_quoting(engine: &mut Environment<'static>) {
     engine.add_test("name", is(quote::is_name));
 }
 
-/// Escapes a value for HTML, even if it is marked with `| safe`. In hook templates, that filter
-/// only permits line breaks.
+/// Escapes a value for HTML, even if it is marked with `| safe`. In hook templates, `safe` only
+/// means that the value may contain line breaks.
 fn escape(value: &Value) -> Value {
     let text = quote::escape_html(&value.to_string());
     if value.is_safe() || find_control(&text).is_none() {

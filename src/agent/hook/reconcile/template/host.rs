@@ -26,9 +26,10 @@ pub(crate) struct HostFacts {
 }
 
 impl HostFacts {
-    /// Returns the `host` template variable. If the host's name or address is not known, reading
-    /// that field is an error rather than undefined, so that the `default` filter cannot hide the
-    /// problem.
+    /// Returns the `host` template variable.
+    ///
+    /// If the host's name or address is unknown, reading that field fails. The field is not left
+    /// undefined, because the `default` filter would then hide the problem.
     pub(crate) fn to_value(&self) -> Value {
         let failure = if self.failure.is_empty() {
             NO_ADDRESS
@@ -86,8 +87,10 @@ impl HostVariable {
     }
 }
 
-/// Returns whether a template reads `host.name` or `host.address` without defining `host` itself. Other templates do not
-/// get the variable, because they may rely on `host` being undefined, as in `host | default('*')`.
+/// Returns whether a template reads `host.name` or `host.address` without defining `host` itself.
+///
+/// Only these templates get the built-in `host` variable. Other templates may rely on `host` being
+/// undefined, as in `host | default('*')`.
 pub(crate) fn has_host_read(text: &str) -> bool {
     let mut depth = 0_usize;
     // The scope depth at which the template has defined its own `host`.

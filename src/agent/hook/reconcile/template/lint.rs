@@ -8,11 +8,11 @@ use crate::util::user_file::excerpt;
 /// Filters that return a string when they are given a string.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
 
-/// Returns a note for each condition that tests the raw string from `get`, where even "false" is
-/// truthy.
+/// Returns a warning for each condition that tests the result of `get` directly. The result is a
+/// string, so even "false" is truthy.
 ///
-/// The template must already be validated, because only the validation's nesting limit bounds the
-/// recursion here.
+/// The caller must validate the template first, because this function recurses without a depth
+/// limit of its own.
 pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut variables = BTreeSet::new();
@@ -92,7 +92,8 @@ fn skip_parentheses<'t>(tokens: &'t [&'t str]) -> &'t [&'t str] {
     }
 }
 
-/// Splits `tokens` before the first token from `ends` that is outside brackets, or before an unmatched closing bracket.
+/// Splits `tokens` just before the first terminator. A terminator is a token from `ends` outside
+/// any brackets, or an unmatched closing bracket.
 fn split_before<'t>(tokens: &'t [&'t str], ends: &[&str]) -> (&'t [&'t str], &'t [&'t str]) {
     let mut depth = 0;
     let end = tokens.iter().position(|token| {

@@ -2,7 +2,7 @@
 
 use std::net::Ipv6Addr;
 
-/// A value that cannot be quoted.
+/// The reason why a value cannot be quoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotQuotable {
     #[error("a value has the control character U+{:04X}, which cannot be quoted", u32::from(*.0))]

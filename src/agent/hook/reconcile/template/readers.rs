@@ -73,7 +73,7 @@ pub(crate) fn glob<'t>(
     Ok(nodes)
 }
 
-/// Charges a scan of `keys` keys to the template's instruction budget.
+/// Deducts the cost of scanning the given number of keys from the template's instruction budget.
 pub(crate) fn charge_scan(state: &State, keys: usize) -> Result<(), Error> {
     state.consume_fuel(keys as u64 / KEYS_PER_FUEL)
 }

@@ -5,8 +5,10 @@
 
 use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
-/// Maximum number of tokens in an expression. In a list, the limit applies to each item separately.
-/// This is also the maximum number of `elif`s in the `if` blocks that are open at one time.
+/// The limit on two measures of a template's complexity:
+///
+/// - The tokens in one expression, counting each list item separately.
+/// - The total `elif`s of an `if` block and the blocks that enclose it.
 const CHAIN_MAX: usize = 2000;
 
 /// Maximum nesting depth of brackets and blocks. It matches MiniJinja's own limit.
@@ -26,7 +28,8 @@ pub(crate) struct TooComplex(usize);
 /// The snippets to insert into the template source, each with its byte offset.
 type Insertions = Vec<(usize, &'static str)>;
 
-/// Returns the template with calls to the runtime checks inserted. Syntax errors are left to the engine.
+/// Returns the template source with calls to the checks in `filters` inserted. Syntax errors are
+/// left for MiniJinja to report.
 pub(crate) fn instrument(text: &str) -> Result<String, TooComplex> {
     let mut insertions = scan(text, |_, _| {})?;
     insertions.sort_by_key(|(at, _)| *at);
@@ -97,7 +100,7 @@ fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, T
 #[derive(Default)]
 struct Blocks {
     open: Vec<Block>,
-    /// The number of `elif`s in the open blocks. Each adds a level of nesting in the engine.
+    /// The number of `elif`s in the open blocks. MiniJinja treats each as another level of nesting.
     elifs: usize,
 }
 
@@ -106,12 +109,13 @@ enum Block {
     If(usize),
     /// The body of a loop, with the offsets of its `break`s.
     For(Vec<usize>),
-    /// The `else` of a loop.
+    /// The `{% else %}` branch of a `for` loop.
     Else,
 }
 
 impl Blocks {
-    /// Updates the open blocks for a statement whose `keyword` is at byte offset `at`.
+    /// Updates the stack of open `if` and `for` blocks for one Jinja statement. `at` is the byte
+    /// offset of its `keyword`.
     fn visit(&mut self, keyword: &str, at: usize, insertions: &mut Insertions) {
         match (keyword, self.open.last_mut()) {
             ("if", _) => self.open.push(Block::If(self.elifs)),
@@ -150,7 +154,8 @@ impl Blocks {
     }
 }
 
-/// Removes the names that [`instrument`] inserted from a template excerpt, for an error message.
+/// Strips the internal filters and functions that [`instrument`] added, so that an error message
+/// quotes the template as the user wrote it.
 pub(crate) fn restore(text: &str) -> String {
     let text = text.replace(&format!("|{OPERAND} "), "");
     text.replace(&format!(" {DEFINED}"), "")
@@ -206,7 +211,7 @@ struct Level {
     is_concatenated: bool,
     /// The offset of the current operand.
     operand: usize,
-    /// The start and end offsets of the indexed expression, if this level is a subscript.
+    /// The start and end offsets of `x`, if this bracket level is the subscript in `x[...]`.
     subject: Option<(usize, usize)>,
 }
 

@@ -17,7 +17,8 @@ pub(crate) const TEXT_BYTES_MAX: usize = 32 << 20;
 /// The name prefix of the wrappers that validate a filter's input before calling the filter.
 pub(crate) const CHECKED: &str = "__checked_";
 
-/// The name of the internal filter that checks each operand of the `~` operator.
+/// The name of the internal filter that is inserted after each operand of `~`, to check that the
+/// operand can be converted to text.
 pub(crate) const OPERAND: &str = "__operand";
 
 /// Creates a MiniJinja error that fails the rendering with the message `reason`.
@@ -120,8 +121,8 @@ pub(crate) fn as_text(state: &mut State, value: &Value) -> Result<Value, Error> 
 
 /// Prints a value. Rejects line breaks and control characters, unless the value is marked as safe.
 pub(crate) fn print(out: &mut Output, state: &mut State, value: &Value) -> Result<(), Error> {
-    // Print nothing for the undefined result of an inline `if` without `else`, such as `x if
-    // false`. The engine has already rejected values that are undefined because they are missing.
+    // Print nothing for an inline `if` without `else` whose condition is false. That is the only
+    // undefined value that gets here, because the engine has already rejected missing variables.
     if value.is_undefined() {
         return Ok(());
     }

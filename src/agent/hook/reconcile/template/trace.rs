@@ -17,11 +17,12 @@ use super::text::{find_control, invalid};
 use crate::agent::hook::reconcile::keys::tree::{NotWatched, Tree, TreeNode};
 use crate::util::user_file::excerpt;
 
-/// The maximum number of recently read keys that an error lists when it cannot tell which key the
-/// bad value came from.
+/// The maximum number of keys named in a template error. If the source of a bad value is unknown,
+/// the error names the most recently read keys.
 const KEYS_MAX: usize = 3;
 
-/// The minimum growth of `Trace::derived`, in bytes, between two sweeps that drop its unused strings.
+/// The minimum number of bytes by which the traced strings (`Trace::derived`) must grow before
+/// unused ones are freed again.
 const SWEEP_BYTES_MIN: usize = 64 << 10;
 
 /// The estimated memory overhead of one entry in `Trace::derived`.
@@ -34,7 +35,7 @@ thread_local! {
 #[derive(Default)]
 struct Trace {
     template: String,
-    /// The key values that the template has read, by memory address.
+    /// The values that the template has read from keys, indexed by each value's memory address.
     reads: ByAddress<Read>,
     /// The strings computed from key values, by memory address. Holding each string keeps its address from being reused.
     derived: ByAddress<(Arc<str>, Origin)>,
@@ -124,7 +125,7 @@ pub(crate) fn end() {
     TRACE.take();
 }
 
-/// Returns the number of different values that the rendering has read.
+/// Returns the number of distinct key values that the current template has read so far.
 pub(crate) fn count_reads() -> usize {
     TRACE.with_borrow(|trace| trace.reads.len())
 }
@@ -191,8 +192,9 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // The lookup by memory address fails for the output of a macro or a `set` block, which is a
-        // copy marked as safe. Compare its content with the most recently read key instead.
+        // A macro or a `set` block outputs a copy of a string, marked as safe, so the lookup by
+        // address above misses it. Attribute such a string to the most recently read key if the
+        // contents match.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -202,17 +204,18 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
     })
 }
 
-/// Records where a string came from. Origins are looked up by address, so the caller must use the
-/// returned value. Values other than strings are returned unchanged.
+/// Records where a string value came from. Origins are looked up by the string's memory address, so
+/// the caller must use the returned value instead of the original. Values other than strings are
+/// returned unchanged.
 pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
         return value;
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Rebuild the value from the `Arc`, because MiniJinja may store a short string inline, where it
-    // has no stable address. Keep a value that is marked safe, because rebuilding would drop the
-    // mark.
+    // Rebuild the value from the `Arc`, because origins are looked up by address and MiniJinja may
+    // store a short string inline. Do not rebuild a value that is marked safe, because it would
+    // lose the mark.
     if value.is_safe() {
         value
     } else {
@@ -220,8 +223,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     }
 }
 
-/// Marks the result of the `string` filter as intentionally a string, for the template's type
-/// checks. Returns a marked copy, so that other uses of `text` are still checked.
+/// Returns a copy of `text` that the type checks accept as an intentional string. Used for the
+/// result of the `string` filter. The original stays unmarked, so its other uses are still checked.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     let copy = match text.as_str() {
         Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
@@ -274,8 +277,10 @@ pub(crate) fn describe() -> Option<String> {
     (!keys.is_empty()).then(|| format!("last read: {}", keys.join(", ")))
 }
 
-/// Guesses which key `text` came from. Prefers the first value that contains `text`, literally or as JSON.
-/// Falls back to the first value that has a control character and occurs in `text`.
+/// Guesses which of the keys in `reads` is the origin of `text`. In order of preference, returns:
+///
+/// 1. The first key whose value contains `text`, literally or JSON-encoded.
+/// 2. The first key whose value contains a control character and is a substring of `text`.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
     /// The maximum number of key values to search for in `text`, which bounds the work if `text` is
     /// long.
@@ -319,8 +324,8 @@ pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
 
         let shown = names.collect::<Vec<_>>().join("/");
         if shown == key {
-            // Nothing was redacted, so clear the list of keys that the template has read. The error
-            // then names only this key.
+            // The error can name the whole key, so it need not mention the keys that the template
+            // read earlier. Forget those reads.
             trace.reads.clear();
         }
         shown

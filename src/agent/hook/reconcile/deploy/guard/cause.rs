@@ -13,7 +13,8 @@ use crate::client::report::read_own_report;
 use crate::fleet::report::{StepFailure, StepOutput, bound_output};
 use crate::fleet::rollout::{ListedHalt, View, matches_service_name};
 
-/// The steps whose failure report includes the service's journal. Other steps fail before the service sees the files.
+/// The steps whose failure report includes the service's systemd journal. The other steps run
+/// before the service reads the new files, so its journal would not explain their failure.
 const STEPS_WITH_JOURNAL: [&str; 5] = [
     "command",
     "verify",
@@ -24,12 +25,13 @@ const STEPS_WITH_JOURNAL: [&str; 5] = [
 
 /// The context that is needed to report why a hook failed.
 pub(super) struct CauseContext {
-    /// The start of the last change in Unix seconds, initially the start of the hook. Older journal
-    /// lines are not reported.
+    /// The Unix time, in seconds, from which systemd journal lines are included in a failure
+    /// report. It is when the last change began, or when the hook started if there was no change
+    /// yet.
     pub(super) since: u64,
     /// The version of the keys that was last applied successfully.
     pub(super) passed: Option<View>,
-    /// Whether the last change could not start because of a fault on this host that is unrelated to the keys.
+    /// Whether a local fault, unrelated to the keys, kept this host from starting its last change.
     pub(super) is_host_at_fault: bool,
     /// Whether the current service outage has already been reported.
     has_reported_loss: bool,
@@ -47,8 +49,8 @@ impl CauseContext {
 }
 
 impl Guard {
-    /// Reports why applying the current keys failed. Call this before a rollback, because the
-    /// report quotes the last lines of the systemd journal.
+    /// Reports why applying the current keys failed. The report quotes the end of the systemd
+    /// journal, so call this before a rollback adds its own lines there.
     pub(super) async fn report_error(&self, error: &ApplyError) -> StepFailure {
         let (step, text) = error.explain(&self.attempt.output);
         self.report_failure(step, error.summary(), text).await
@@ -93,8 +95,8 @@ impl Guard {
         self.update(|status| status.failure = Some(failure));
     }
 
-    /// Applies the current `show-output` setting to a failure that was recorded before a reload.
-    /// This can only reduce who may read the failure's output.
+    /// Restricts who may read the output of the last failure, if a reload has made `show-output`
+    /// stricter. A more permissive setting is not applied retroactively.
     pub(super) fn restrict_last_failure(&self) {
         self.update(|status| {
             let Some(failure) = &mut status.failure else {
@@ -137,9 +139,9 @@ impl Guard {
         }
     }
 
-    /// Reads the systemd journal of the units in the hook's `services` setting. If the setting
-    /// lists an announced key instead of a unit, uses the unit associated with that key's
-    /// announcer.
+    /// Reads the systemd journal of the units in the hook's `services` setting. If a name there
+    /// matches an announced service, also reads the journal of the unit that its announcer is bound
+    /// to.
     async fn read_journal(&self) -> String {
         let names = self
             .attempt

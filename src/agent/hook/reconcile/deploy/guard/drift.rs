@@ -15,8 +15,8 @@ impl Guard {
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 
-        // Leave modes and owners alone while `prepared` is `None`, because a hook that is paused
-        // for missing keys must not revert manual changes.
+        // Do not correct modes and owners while the hook is paused because its keys are missing
+        // (`prepared` is `None`). A paused hook must not revert manual changes.
         if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
             return;
         }

@@ -26,11 +26,13 @@ pub(super) struct EditedVerify {
 }
 
 impl EditedVerify {
-    /// Detects at startup whether `verify` was edited since it last passed. Returns `None` if it needs no test run.
+    /// Detects at startup whether the `verify` command was edited since it last passed, and so
+    /// needs a test run. Returns `None` if no test run is needed.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        // Skip a hook without `verify`, rollback or `rollout`, because it has nothing to test. Also
-        // skip a hook that is defined in a key, because it tests an edited `verify` during its
-        // turn.
+        // No separate test run of `verify` is needed in these cases:
+        //
+        // - The hook sets none of `verify`, `on-failure: rollback` and `rollout`.
+        // - The hook is defined in a key. Such a hook tests an edited `verify` during its turn.
         if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
@@ -57,8 +59,8 @@ impl EditedVerify {
 }
 
 impl Guard {
-    /// Returns when to run the edited `verify` next. Returns `None` while a change is pending,
-    /// because the edited `verify` may only pass with the new files.
+    /// Returns when to test a newly edited `verify` command next. Returns `None` while a change is
+    /// pending, because the command might need the new files to pass.
     pub(super) fn find_verify_due(&self) -> Option<Instant> {
         if !self.machine.is_current() || self.is_held {
             return None;
@@ -90,8 +92,8 @@ impl Guard {
         self.machine.repeat(Instant::now());
     }
 
-    /// Runs an edited, still untested `verify` before a change is applied. If `verify` already
-    /// fails with the last good files, a later rollback does not run `verify`.
+    /// Tests a newly edited `verify` command against the last good files, before a change is
+    /// applied. If `verify` fails even with those files, a later rollback skips it.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {
@@ -135,7 +137,8 @@ impl Guard {
         }
     }
 
-    /// Runs `verify` once. Returns `None` if the run is cancelled because the hook stops or its rendering changes.
+    /// Runs `verify` once. Returns `None` if the run is cancelled, which happens when the hook
+    /// stops or its rendered files change.
     async fn run_verify(&mut self) -> Option<Outcome> {
         self.attempt.refresh_context();
         let verify = self.attempt.plan.verify.as_ref()?;

@@ -1,5 +1,5 @@
-//! Lets an up-to-date hook with `rollout` long-poll the cluster instead of reporting periodically.
-//! The hook reports again only if the cluster's response may have changed.
+//! Long-polls the cluster while a hook with `rollout` is up to date. This replaces the hook's
+//! periodic rollout requests: the hook sends a new request only when the response may have changed.
 
 use std::time::{Duration, Instant};
 
@@ -18,11 +18,11 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
 /// The interval for checking whether this host's services have changed since the hook last reported them.
 const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The minimum time from the start of a watch until its failure is handled. The delay prevents a
-/// busy retry loop.
+/// The minimum interval between attempts to watch the rollout queue. It prevents a busy loop if the
+/// watch fails immediately.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// The event that ended a hook's wait for a change of its queue status.
+/// The reason why an idle hook stopped waiting for an update from the rollout queue.
 enum Wakeup {
     Due,
     News(Box<QueueStatus>),
@@ -53,21 +53,20 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // Replace the periodic reports with a long poll only if a local daemon forwards it. Without
-        // a daemon, nothing would end the poll if the member failed.
+        // An idle hook can use one long poll instead of periodic reports. Allow that only through a
+        // local daemon, because only the daemon ends the poll if the serving member fails.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook lacks permission to read some of its keys. Each
-        // report makes the members check whether that may hide keys from the hook.
+        // Keep sending periodic reports if the hook may read only part of what it watches. On each
+        // report, a member checks whether keys have appeared that the hook cannot see.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
         has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
     }
 
-    /// Long-polls until the hook's queue status changes or its next report is due. Members of
-    /// release 0.3.0 or older end the poll after 30 s, so the hook still reports to them
-    /// periodically.
+    /// Long-polls until the hook's queue status changes. If the member ends the poll without a
+    /// change, the hook must resend its report. Members older than 0.4.0 do so every 30 s.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {

@@ -35,14 +35,15 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The time for which a turn request is postponed if the rendered files may be out of date, for
-/// example during a cluster outage.
+/// The delay before requesting a turn while the rendered files may be out of date, for example
+/// during a cluster outage.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval at which a hook that is defined in a key checks whether to abandon an interrupted change.
+/// The interval at which a hook with an interrupted change checks whether the key that defines the
+/// hook has become unusable. If so, the change is abandoned.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -61,16 +62,16 @@ pub(crate) struct Guard {
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The ID of the cluster's latest request that this host reread its hook file and keys. A new
-    /// ID makes the hook render its templates again.
+    /// The ID of the latest request from the cluster to reread the hook file and keys. Sending a
+    /// new ID makes the hook render its templates again.
     probe: watch::Sender<u64>,
     /// Whether an output file was missing when the hook started, and the hook's command has not run
     /// since.
     began_without_files: bool,
     /// Whether missing files were restored, and the hook's command has yet to run for them.
     owes_command: bool,
-    /// The latest rendering. `None` while the hook is paused because the cluster was replaced, and
-    /// the new cluster lacks the hook's keys.
+    /// The most recently rendered files. `None` before the first rendering, and while the hook is
+    /// paused because a replacement cluster lacks its keys.
     prepared: Option<Prepared>,
     is_held: bool,
     /// The files' metadata after the last successful command. Comparing against it keeps the hook
@@ -167,7 +168,8 @@ impl Guard {
             self.attempt.release_unless_pending();
             Box::pin(self.report_lost_service()).await;
 
-            // Test an edited `verify` first, before the host reports itself as up to date.
+            // If the `verify` command was edited, run the new command before reporting the host as
+            // up to date.
             let verify_due = self.find_verify_due();
             if verify_due.is_some_and(|due| due <= Instant::now()) {
                 if *stage.borrow() >= Stage::Stopping {
@@ -233,8 +235,8 @@ impl Guard {
         }
     }
 
-    /// Returns whether a restart interrupted a change, and no rendered files are available to
-    /// finish that change. Always false unless the hook is defined in a key.
+    /// Returns whether the hook was restarted in the middle of a change, and has not yet rendered
+    /// the files needed to finish it. Always false for a hook that is defined in a local file.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -242,7 +244,8 @@ impl Guard {
             && self.machine.owes_rollback()
     }
 
-    /// Returns whether an interrupted change cannot be finished, because the key that defines the hook is unusable.
+    /// Returns whether a restart has interrupted a change, and the key that defines the hook is now
+    /// unusable. The change then cannot be finished.
     fn is_stranded(&self) -> bool {
         let name = &self.attempt.plan.name;
         self.has_interrupted_version() && self.notify.update(name, |status| status.is_suspended())
@@ -270,9 +273,11 @@ impl Guard {
             && is_saved()
     }
 
-    /// Stores `latest` as the rendering to apply, unless the hook is on hold. If an identical
-    /// rendering is already waiting for a rollout's halt to end, `latest` replaces it and keeps
-    /// waiting.
+    /// Stores `latest` as the rendered files to apply next, with two exceptions:
+    ///
+    /// - If identical files are deferred until a rollout's halt ends, `latest` is deferred in their
+    ///   place.
+    /// - If the hook is on hold because a replaced cluster lacks its keys, nothing is applied.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -288,16 +293,18 @@ impl Guard {
         }
     }
 
-    /// Returns whether the rendering predates a cluster outage. Such a rendering is unsafe, because
-    /// the cluster may have been restored from a backup. The restore could have erased both the
-    /// rendered values and a rollout halt that blocked them.
+    /// Returns whether the latest files were rendered before a cluster outage, and so must not be
+    /// applied.
+    ///
+    /// The cluster may have been restored from a backup during the outage. The files could then
+    /// contain bad values, while the restore has erased the rollout halt that blocked those values.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
     }
 
-    /// Compares the latest rendering with the files on disk, and tells the hook's rollout state
-    /// machine the result.
+    /// Compares the most recently rendered files with the files on disk, and passes the result to
+    /// the rollout state machine.
     async fn observe(&mut self) {
         self.is_unchecked = true;
         if self.is_held {
@@ -325,8 +332,9 @@ impl Guard {
         } = if self.attempt.plan.is_guarded() {
             self.attempt.compare(&prepared).await
         } else {
-            // Skip the comparison for a hook without `verify`, rollback or `rollout`. Such a hook
-            // needs no turn, and reapplying unchanged files does nothing.
+            // Skip comparing the new files with those on disk if the hook has no `verify`, rollback
+            // or `rollout`. Such a hook takes no rollout turn, and applying unchanged files is a
+            // no-op.
             Comparison::default()
         };
 
@@ -351,7 +359,8 @@ impl Guard {
         }
     }
 
-    /// Returns the file metadata that was recorded after the last successful command, if the files still match it.
+    /// Returns the record of the last successful command, or `None` if the output files have
+    /// changed on disk since then.
     fn find_intact(&self) -> Option<&Passed> {
         let passed = self.passed.as_ref();
         passed.filter(|passed| passed.signature == self.attempt.plan.signature_of_files())
@@ -359,8 +368,8 @@ impl Guard {
 
     async fn save(&mut self, progress: Progress) {
         if !self.attempt.plan.is_guarded() {
-            // Save nothing for a hook without `verify`, rollback or `rollout`. Its only progress is
-            // `is_command_pending`, which is saved separately.
+            // Skip the save for a hook without `verify`, rollback or `rollout`. After a crash, such
+            // a hook needs only the `is_command_pending` flag, which is saved elsewhere.
             return self.machine.saved(Ok::<_, String>(()), Instant::now());
         }
 
@@ -376,9 +385,9 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // Set the start time of the reported journal lines only on the first attempt. On a retry,
-        // systemd may refuse to start the service at all, so the retry's lines would not show the
-        // cause.
+        // A failure report includes the journal lines from `cause.since` on. Keep the first
+        // attempt's time on a retry, because systemd may then refuse to start the service, and only
+        // the earlier lines would show the cause.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }
@@ -490,7 +499,8 @@ impl Guard {
         self.owes_command = false;
     }
 
-    /// Ends the hook with its change unfinished, as a crash would.
+    /// Makes the hook exit without finishing its current change. The next start resumes the change,
+    /// as after a crash.
     fn interrupt(&mut self) {
         self.print(&ApplyError::Interrupted.to_string());
         self.update(|status| status.running_since = None);

@@ -1,4 +1,5 @@
-//! Reports how far the hook has applied key changes. The coordinator derives each change's outcome from these reports.
+//! Reports which key changes the hook has applied or failed to apply. The leader derives each
+//! change's outcome from these reports.
 
 use super::Guard;
 use crate::agent::hook::reconcile::digest::digest;
@@ -55,8 +56,8 @@ impl Guard {
         });
     }
 
-    /// Reports the outcome of applying the keys at `index`. The report cannot wait until the hook
-    /// is up to date, because an attempt for newer keys may begin first.
+    /// Records the outcome of applying the keys at `index` in the hook's status. This must happen
+    /// right away, because the hook may go straight on to apply newer keys.
     pub(super) fn end_attempt(&self, index: u64, outcome: &Outcome) {
         self.update_progress(|progress| match outcome {
             Outcome::Passed => {
@@ -80,18 +81,21 @@ impl Guard {
             let commands = self.digest_commands();
             self.attempt.record.commands.get_or_insert(commands);
 
-            // Ignore an error, because the next save includes the digest.
+            // Ignore an error, because the digests stay in memory and are written with the next
+            // save.
             let _ = self.attempt.save().await;
         }
     }
 
-    /// Records that the hook's present command and checks have run and passed.
+    /// Records a digest of the hook's current command and checks after they have succeeded, so that
+    /// a later edit can be detected.
     pub(super) async fn note_passed_commands(&mut self) {
         let present = self.digest_commands();
         let before = self.attempt.record.commands.replace(present.clone());
 
         if before.is_some_and(|before| before != present) {
-            // Ignore an error, because the next save includes the digest.
+            // Ignore a failure to write the state file. The new digest stays in memory, and is
+            // written with the next save.
             let _ = self.attempt.save().await;
         }
     }
@@ -123,8 +127,9 @@ impl Guard {
         });
     }
 
-    /// Returns the last applied index from the state file. Returns `None` if that index belongs to another cluster,
-    /// or is ahead of the current keys, as after a restore.
+    /// Returns the last applied index from the state file. Returns `None` if the index comes from
+    /// another cluster, or is higher than the index of the current keys, which can happen after a
+    /// restore.
     fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();
@@ -143,7 +148,8 @@ impl Guard {
             });
         }
 
-        // Leave out the message that a template has passed to `fail`, because it may quote a value.
+        // Replace a template's `fail(...)` message with a generic text, because the message may
+        // contain a secret value.
         let mut failure = self.machine.find_failure()?;
         if failure.reason.starts_with("template: ") {
             failure.reason = String::from("template not rendered");

@@ -36,8 +36,9 @@ impl Guard {
         self.keep_good_files().await;
     }
 
-    /// Restores lost files, such as files in `/run` after a reboot. If the service is down, runs the command immediately.
-    /// Otherwise the command waits for a rollout turn.
+    /// Restores output files that have disappeared, for example from `/run` after a reboot. Then
+    /// runs the hook's command at once if the service is down and the host is not drained. In all
+    /// other cases, the command waits for a rollout turn.
     async fn recover_lost_files(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {
@@ -89,16 +90,17 @@ impl Guard {
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
-            // Only the files are restored here, because the command needs a turn and a halted rollout grants none.
+            // Unlike `repair_rollback`, `restore` does not run the hook's command. In a rollout,
+            // the command needs a turn, and a halted rollout grants none.
             self.print(&format!("warning: {error}"));
         }
     }
 
-    /// Rolls back to the last good files if any file is missing, such as a file in `/run` after a
+    /// Restores the last good files if an output file is missing, such as a file in `/run` after a
     /// reboot. Does not wait for a rollout turn.
     ///
-    /// This runs while the hook is on hold, because its cluster was replaced by one that lacks the
-    /// hook's keys.
+    /// Used only when the hook refuses to apply the current keys: the cluster was replaced, and the
+    /// new cluster lacks the hook's keys.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

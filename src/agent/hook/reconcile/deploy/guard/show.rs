@@ -7,7 +7,7 @@ use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{ListedBlocker, Obstacle};
 
 impl Guard {
-    /// Publishes the state machine's status, and logs it if it has changed.
+    /// Publishes the hook's status, and logs it if it has changed.
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
@@ -73,7 +73,7 @@ impl Guard {
             self.confirm_applied();
         }
 
-        // Log a new blocker too, because it can change while the status stays the same.
+        // Also log when the hook is still waiting, but for a different reason.
         let has_new_wait = self.find_blocker(&now).is_some() && self.read_wait() != wait_before;
         if has_new_wait || self.shown.as_ref() != Some(&now) {
             self.print_status(&now);
@@ -81,7 +81,8 @@ impl Guard {
         self.shown = Some(now);
     }
 
-    /// Publishes the index that this hook has applied, for the announcers that wait for it.
+    /// Publishes the store index that this hook has applied. Announcers use it to tell when a hook,
+    /// such as a load balancer's, has picked up a change to their key.
     fn confirm_applied(&self) {
         self.update(|status| {
             if let (Some(follower), Some(prepared)) = (&mut status.follower, &self.prepared) {
@@ -101,7 +102,7 @@ impl Guard {
         self.machine.blocker()
     }
 
-    /// Returns the currently published reason why the hook is queued.
+    /// Returns why the hook is waiting for its turn, as currently shown in the hook's status.
     fn read_wait(&self) -> Option<String> {
         self.notify
             .update(&self.attempt.plan.name, |status| status.queued.clone())

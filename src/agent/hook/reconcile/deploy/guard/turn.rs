@@ -28,12 +28,12 @@ use crate::fleet::rollout::{HookFacts, Obstacle, QueueStatus, Request, RolloutSt
 /// rollback waits for the response.
 const URGENT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The timeout of a long poll for this host's turn. It exceeds 30 s, after which a member responds
-/// even if nothing has changed.
+/// The timeout of a long poll for this host's turn. It must exceed 30 s, because a member waits
+/// that long before responding that nothing has changed.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The minimum time between the starts of two long polls for turn updates, if the first returns no
-/// update.
+/// The minimum interval between long polls for this host's turn. It applies only after a poll that
+/// returned no update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The default `healthy-for` period. A host skips this wait if any host has already stayed healthy
@@ -48,7 +48,8 @@ const LIVENESS_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) enum ServiceLiveness {
     #[default]
     Down,
-    /// The service may be running, so changing it needs a turn.
+    /// The service may be running, so the hook must wait for a rollout turn before it applies a
+    /// change.
     Unknown,
     /// The service was already running without the hook's files, so a rollback may delete those
     /// files.
@@ -65,14 +66,15 @@ pub(super) struct TurnContext {
     pub(super) reported_services: Option<Vec<String>>,
     /// The step at which the last change has failed, and its output.
     pub(super) failure: Option<StepFailure>,
-    /// Whether `verify` was already failing before the last change. It is probed only if one of the
-    /// host's services was down before the turn.
+    /// Whether `verify` was already failing before the last change. `None` if this was not tested.
+    /// The test runs only if one of the host's services was down before the turn.
     was_failing: Option<bool>,
-    /// The rendering of the current keys, kept for later because their rollout is halted. Set only
-    /// on a newly joined host, which applies the last good version of the keys in the meantime.
+    /// The files rendered from the current keys, postponed because their rollout is halted. Set
+    /// only on a newly joined host, which applies the last good version of the keys in the
+    /// meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether the rollout's last good version of the keys could not be read, or contains a
-    /// different definition of this hook.
+    /// Whether this host cannot fall back to the rollout's last good version of the keys. That
+    /// version either could not be read, or contains a different definition of this hook.
     pub(super) lacks_last_good: bool,
 }
 
@@ -113,7 +115,8 @@ impl Guard {
         }
     }
 
-    /// Returns the parameters for a rollback, which skips the `healthy-for` period.
+    /// Returns the parameters for running a rollback. A rollback does not wait for the
+    /// `healthy-for` period.
     pub(super) fn to_terms(&self) -> TrialTerms {
         let has_shared_queue = self.machine.news().is_some();
         let present = if has_shared_queue || self.registration.is_none() {
@@ -139,7 +142,8 @@ impl Guard {
         }
     }
 
-    /// Records which services must be announced again after a change, and returns the parameters for applying the change.
+    /// Prepares to apply a change, and returns the parameters for the attempt, such as the default
+    /// `healthy-for` period. Also records which services must be announced again afterwards.
     pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
         self.probe_edited_verify().await;
         let terms = self.to_terms();
@@ -157,8 +161,8 @@ impl Guard {
             }
         }
 
-        // Check the service's earlier health only before the first attempt. On a retry, the first
-        // attempt may already have broken the service.
+        // Record whether the service was failing before the change. Skip this on a retry, because
+        // the first attempt may have broken the service.
         if !self.attempt.record.is_command_pending {
             self.turn.was_failing = if terms.granted.is_degraded {
                 self.attempt.probe_service().await.map(|passes| !passes)
@@ -206,8 +210,8 @@ impl Guard {
             self.print(&format!("warning: {warning}"));
         }
 
-        // Store the warnings for `etcdctl doctor` too. If a name in `services` is misspelt, the
-        // rollout does not know that this hook affects the intended service.
+        // Also store the warnings, so that `etcdctl doctor` shows them. They matter because the
+        // rollout cannot protect a service whose name is misspelt in `services`.
         if !announcers.is_empty() {
             self.update(|status| status.unknown_services = warnings);
         }
@@ -233,8 +237,8 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether the hook must check if its service is running before it requests a turn.
-    /// This applies only until the hook's first success.
+    /// Returns whether to test that the hook's service is running before requesting a turn. Only a
+    /// hook that has never succeeded needs this test.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -245,8 +249,11 @@ impl Guard {
                 .is_none_or(|at| at.elapsed() > LIVENESS_PROBE_INTERVAL)
     }
 
-    /// Probes whether the service is already running, to decide whether the hook's first run needs
-    /// a turn. Skips the probe below cluster version 5, where a first run never needs one.
+    /// Checks whether the hook's service is already running. If so, even the hook's first run needs
+    /// a rollout turn.
+    ///
+    /// Skips the check below cluster version 5 (`has_shared_queue` is false), where a first run
+    /// never needs a turn.
     pub(super) async fn probe_liveness(&mut self) {
         let attempt = &self.attempt;
         let has_shared_queue = self.machine.news().is_some()
@@ -268,7 +275,10 @@ impl Guard {
         self.turn.liveness_probed_at = Some(Instant::now());
     }
 
-    /// Waits for a turn update, and returns `None` if the watch fails. Never returns below cluster version 5.
+    /// Waits until this host's status in the rollout queue changes, and returns the new status.
+    /// Returns `None` if the watch fails.
+    ///
+    /// Waits forever if no queue status is known, which is always the case below cluster version 5.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {
@@ -396,8 +406,8 @@ impl Guard {
         self.machine.responded(response, Instant::now());
     }
 
-    /// Makes a new host use the last version of the keys that rolled out successfully, because the
-    /// current version is halted.
+    /// Falls back to the last key values that rolled out successfully. A new host does this while
+    /// the rollout of the current values is halted.
     async fn fall_back(&mut self) {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
@@ -414,8 +424,8 @@ impl Guard {
         let Some(good) = good else {
             return;
         };
-        // Skip the fallback for a hook without templates. Its command reads the keys itself, so it
-        // would still get the values that halted the rollout.
+        // Do not fall back to the last good values if the hook has no templates. Its command reads
+        // the keys itself, so it would still get the values that halted the rollout.
         if !plan.has_templates() || self.claims.get().is_none() {
             return;
         }

@@ -30,7 +30,7 @@ pub(crate) struct Tree {
     /// One subtree per watched key, if the hook watches several keys. A tree with subtrees is never modified.
     parts: Vec<Tree>,
     api: Api,
-    /// Whether the keys have no leading slash in the store.
+    /// Whether the stored key names lack a leading slash, as v3 allows.
     is_relative: bool,
     /// The v2 index or v3 revision of this snapshot.
     pub(crate) index: u64,
@@ -44,17 +44,17 @@ pub(crate) struct Tree {
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
     /// In the sandbox process, the nodes that are fetched from the parent on demand. If set, lookups ignore `nodes`.
     remote: Option<Arc<RemoteNodes>>,
-    /// The v3 keys that are hidden from templates because they are not valid paths, such as `a//b`,
-    /// with their values.
+    /// The v3 keys that are not valid paths, such as `a//b`, and their values. Templates cannot see
+    /// these keys.
     omitted: OrdMap<Bytes, Bytes>,
-    /// The number of keys in the watched v3 range, including keys that are not below the hook's key.
+    /// The number of keys in the watched v3 byte range. This includes siblings such as `/a-b` when
+    /// the hook watches `/a`.
     pub(crate) range_keys: usize,
-    /// Whether keys may be missing from the tree because the user lacks permission to read them.
+    /// Whether keys may be missing from the tree because the hook's etcd user may not read them.
     pub(crate) is_partial: bool,
     /// The part of the watched range that the hook's permissions cover.
     pub(crate) coverage: Coverage,
-    /// Whether the user has lost read permission for some keys, which the tree therefore retains
-    /// from an earlier listing.
+    /// Whether the tree keeps old values of keys that the user is no longer allowed to read.
     has_kept_keys: bool,
     digest: OnceLock<String>,
 }
@@ -66,7 +66,7 @@ pub(crate) struct TreeNode {
     pub(crate) key: Arc<str>,
     /// The node's value, if it is valid UTF-8.
     pub(crate) value: Option<Arc<str>>,
-    /// The value of a v3 key, if that is not UTF-8.
+    /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
     pub(crate) is_dir: bool,
     /// Whether the node has a TTL or a lease, or was only retained from an earlier listing.
@@ -121,7 +121,8 @@ impl Tree {
         tree
     }
 
-    /// Merges the trees of a hook's keys. `parts` must not be empty, and must all come from the same store state.
+    /// Merges one tree per watched key into a single tree. There must be at least one tree, and all
+    /// must reflect the same store state.
     pub(crate) fn join(parts: Vec<Self>) -> Self {
         let mut tree = parts[0].clone();
         if parts.len() > 1 {
@@ -151,7 +152,8 @@ impl Tree {
         }
     }
 
-    /// Simulates setting or removing a key. Like `etcdctl apply`, it also removes directories that become empty.
+    /// Sets or removes a key in this local copy only, to preview a change. Like `etcdctl apply`,
+    /// also removes directories that become empty.
     pub(crate) fn assume(&mut self, key: &str, value: Option<&[u8]>, warnings: &mut Warnings) {
         let value = value.map(|value| match self.api {
             Api::V2 => Bytes::from(String::from_utf8_lossy(value).into_owned()),
@@ -470,16 +472,16 @@ impl Tree {
         View::to_state(&self.digest_nodes(TreeNode::has_value), self.digest())
     }
 
-    /// Returns the way in which this tree may be incomplete or stale because the hook lacks read
-    /// permissions, if any.
+    /// Checks whether missing read permissions may have left this tree incomplete or stale. Returns
+    /// the kind of problem, if any.
     pub(crate) fn find_gap(&self) -> Option<Gap> {
         if !self.parts.is_empty() {
             let gaps = self.parts.iter().filter_map(Self::find_gap);
             return gaps.max_by_key(|gap| *gap == Gap::Stale);
         }
 
-        // Report a partly readable directory as possibly stale, because the hook would get no event
-        // if the directory were removed.
+        // If the hook may read only part of the watched directory, its watch gets no event when the
+        // whole directory is removed. Report the keys as possibly stale in that case.
         let is_unfollowed = self.coverage == Coverage::Part
             && self.find(&self.root).is_some_and(|root| root.is_dir);
         if self.has_kept_keys || is_unfollowed {
@@ -511,7 +513,8 @@ impl Tree {
 }
 
 impl TreeNode {
-    /// Returns the key as it is stored, without the leading slash that the tree adds to a relative key.
+    /// Returns the key as the cluster stores it. This tree adds a leading slash to v3 keys that
+    /// lack one, so that slash is removed again.
     pub(crate) fn stored_key(&self) -> &str {
         &self.key[usize::from(self.is_relative)..]
     }

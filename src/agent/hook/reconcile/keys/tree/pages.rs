@@ -1,6 +1,8 @@
-//! Splits a tree into pages, so that the rendering process fetches only the pages that its templates read.
+//! Splits a key tree into pages, so that the child process that renders templates fetches from its
+//! parent only the pages that it reads.
 //!
-//! Both processes run the same executable, so the encoding has no version, and a page is always valid.
+//! Parent and child run the same executable, so the encoding needs neither a version nor
+//! validation.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -45,7 +47,8 @@ pub(super) struct RemoteNodes {
 struct RemotePage {
     first_depth: usize,
     first_key: String,
-    /// The nodes with their depths, once they are fetched.
+    /// The page's nodes, each with its depth in the key tree. They are fetched from the parent
+    /// process on first use.
     nodes: OnceLock<Vec<(usize, Arc<TreeNode>)>>,
 }
 
@@ -101,9 +104,10 @@ impl<'t> Pages<'t> {
 }
 
 impl PageIndex {
-    /// Returns a tree for templates, which calls `fetch` for a page when it first needs it.
+    /// Returns a lazily loaded tree for templates. The tree calls `fetch` the first time that a
+    /// page is needed.
     ///
-    /// Only `watched`, `find`, `scan`, `children` and `below` work on such a tree.
+    /// It supports only the methods `watched`, `find`, `scan`, `children` and `below`.
     pub(crate) fn into_tree(
         self,
         fetch: impl Fn(usize) -> Vec<u8> + Send + Sync + 'static,

@@ -105,14 +105,16 @@ impl<'a> Call<'a, '_, '_> {
         Value::from_safe_string(text)
     }
 
-    /// Returns an error whose message is the function's name followed by `predicate`.
+    /// Returns an error that names the called filter or test. `predicate` completes the sentence,
+    /// as in "is not supported".
     pub(super) fn error(&self, predicate: &str) -> Error {
         invalid(format!("`{}` {predicate}", self.name))
     }
 }
 
-/// Returns whether a string's "safe" flag means HTML markup in this template, as it does in Jinja.
-/// If not, the flag means that the string's line breaks may be printed.
+/// Returns whether this template uses a string's "safe" flag to mark HTML markup, as Jinja does.
+/// Other templates use the flag to mark strings that may be printed even if they contain line
+/// breaks.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

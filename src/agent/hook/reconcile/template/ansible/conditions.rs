@@ -7,7 +7,7 @@ use super::call::{Call, Table};
 use super::python::{compare, contains, list_items, require_defined, type_name};
 use super::{numbers, regex, version};
 
-/// The filters that are available in both template syntaxes.
+/// The filters that are available both in the default template syntax and with `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("mandatory", |call| require_defined(call.input.clone())),
     ("ternary", ternary),

@@ -60,7 +60,7 @@ fn to_uuid(name: &str) -> String {
         .as_ref()
         .to_vec();
 
-    // Set version 5 and the variant of RFC 4122.
+    // Set the bits that mark this as an RFC 4122 UUID of version 5.
     bytes[6] = (bytes[6] & 0x0f) | 0x50;
     bytes[8] = (bytes[8] & 0x3f) | 0x80;
     [0..4, 4..6, 6..8, 8..10, 10..16]

@@ -192,7 +192,8 @@ impl Writer {
 /// A collection entry as `(key, value)`. List items have no key.
 type Item = (Option<Value>, Value);
 
-/// Returns the brackets and the items of a collection. A mapping is sorted if `is_sorted`, or if it has no insertion order.
+/// Returns a collection's opening and closing brackets, and its items. A mapping's items are sorted
+/// by key if `is_sorted` is set, or if the mapping's type does not preserve insertion order.
 pub(super) fn list_items(value: &Value, is_sorted: bool) -> Result<([char; 2], Vec<Item>), Error> {
     let items = value.try_iter()?;
     if value.kind() != ValueKind::Map {

@@ -1,6 +1,8 @@
-//! `to_yaml` for `syntax: ansible`. It reproduces libyaml's quoting and line folding.
+//! Implements the `to_yaml` filter for `syntax: ansible`, reproducing libyaml's quoting and line
+//! folding.
 //!
-//! `serde_yaml` exposes none of the emitter's settings, and its own binding of libyaml needs `unsafe`.
+//! The emitter is reimplemented because `serde_yaml` exposes no emitter settings, and calling
+//! libyaml directly would need `unsafe`.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -108,7 +110,7 @@ struct Emitter {
     is_in_margin: bool,
 }
 
-/// The context in which a YAML value is written.
+/// The position of a value within a YAML document, as far as it affects the value's formatting.
 #[derive(Clone, Copy, Default)]
 struct Place {
     /// The indentation of the enclosing collection, or `None` at the top level.

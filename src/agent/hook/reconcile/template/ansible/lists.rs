@@ -59,7 +59,8 @@ pub(super) const EXACT: Table = &[
 
 type Set = IndexSet<Value>;
 
-/// Applies a set operation, keeping the input order. Ansible's order varies between runs, which would cause needless restarts.
+/// Applies a set operation, keeping the input order. Ansible's order varies between runs. Imitating
+/// that would change the rendered files, and restart services needlessly.
 fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, Error> {
     let [other] = call.bind(["b"])?;
     let mut seen = Vec::new();
@@ -75,9 +76,10 @@ fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, 
     Ok(operation(&left, &right).into_iter().collect())
 }
 
-/// Returns the collection in `seen` that equals `item`, or `item` itself if there is none. Set
-/// operations need this deduplication, because MiniJinja hashes equal mappings differently if their
-/// key order differs.
+/// Returns the first collection in `seen` that equals `item`, so that equal collections get equal
+/// hashes in set operations. If there is none, returns `item`.
+///
+/// This is needed because MiniJinja's hash of a mapping depends on the order of its keys.
 fn intern(item: Value, seen: &mut Vec<Value>) -> Value {
     if !python::is_collection(&item) {
         return item;
@@ -180,7 +182,8 @@ fn reverse(call: &mut Call) -> Result<Value, Error> {
     }
 }
 
-/// Returns the field at a path such as `ports.0`, which may be undefined. Without a path, returns the item.
+/// Returns the field of `item` at a dotted path such as `ports.0`, or an undefined value if the
+/// field is missing. Returns `item` itself if `path` is `None`.
 fn find_field(item: &Value, path: Option<&Value>) -> Value {
     let follow = |parent: Value, step: Value| parent.get_item(&step).unwrap_or_default();
     let Some(text) = path.and_then(Value::as_str) else {
@@ -227,7 +230,8 @@ fn find_extreme(call: &mut Call) -> Result<Value, Error> {
 fn unique(call: &mut Call) -> Result<Value, Error> {
     let mut pairs = list_keyed_items(call)?;
 
-    // Compare whole items if a key is a list or a mapping, as Ansible does because Python cannot hash those.
+    // If any comparison key is a list or a mapping, compare whole items instead. Ansible does the
+    // same, because Python cannot hash such keys.
     let is_hashable = pairs
         .iter()
         .all(|(key, _)| key.is_tuple() || !python::is_collection(key));

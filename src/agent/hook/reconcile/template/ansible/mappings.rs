@@ -12,7 +12,7 @@ use super::python::{
 };
 use crate::agent::hook::reconcile::template::text::{check_depth, invalid};
 
-/// The filters that are available in both template syntaxes.
+/// The mapping filters that are available with and without `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("combine", combine),
     ("dict2items", to_items),

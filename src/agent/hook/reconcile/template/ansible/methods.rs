@@ -76,7 +76,7 @@ fn call_on_text(call: &mut Call, text: &str) -> Result<Value, Error> {
     }
 }
 
-/// Implements `split` and `rsplit`.
+/// Implements Python's `str.split` and `str.rsplit`.
 pub(super) fn split(call: &mut Call) -> Result<Value, Error> {
     let [separator, splits] = call.bind(["sep", "maxsplit"])?;
     let text = call.text()?;
@@ -99,7 +99,8 @@ pub(super) fn split(call: &mut Call) -> Result<Value, Error> {
     Ok(parts.into_iter().collect())
 }
 
-/// Splits at whitespace into at most `parts_max` parts. With `is_from_right`, the last word comes first.
+/// Splits at whitespace into at most `parts_max` parts. With `is_from_right`, splits from the end
+/// and returns the parts in reverse order.
 fn split_words(mut rest: &str, parts_max: usize, is_from_right: bool) -> Vec<&str> {
     let mut words = Vec::new();
     loop {

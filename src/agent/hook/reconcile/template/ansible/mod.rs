@@ -52,7 +52,7 @@ pub(crate) use python::{Date, is_plain_data};
 pub(crate) use source::Source;
 pub(crate) use unsupported::explain_unsupported;
 
-/// The prefix of the fully qualified name of a filter or a test.
+/// The prefix of Ansible's fully qualified filter and test names, as in `ansible.builtin.to_json`.
 const BUILTIN: &str = "ansible.builtin.";
 
 const COMMON_FILTERS: &[Table] = &[
@@ -124,8 +124,8 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // Make `(x if false) is string` false. Check for the undefined operand here, because
-            // `invoke` turns it into an empty string.
+            // Check for an undefined operand before `invoke` turns it into an empty string. A test
+            // such as `(x if false) is string` must be false.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)
@@ -152,9 +152,9 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // Return an undefined operand as the result, so that `port | int | default(80)` works.
-            // Do so only in strict mode. In other modes, `if` would silently treat the undefined
-            // result as false.
+            // In strict mode, propagate the undefined operand, so that `port | int | default(80)`
+            // works. Other modes fail here instead, because an `if` would silently treat the
+            // undefined result as false.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

@@ -11,7 +11,7 @@ use super::call::Call;
 use super::python::{self, is_collection, is_mapping, list_items, list_pairs, to_tuple};
 use crate::agent::hook::reconcile::template::text::{check_depth, invalid};
 
-/// The content of a mapping, in its written order.
+/// The entries of a mapping, in insertion order.
 pub(super) type Pairs = IndexMap<Value, Value>;
 
 #[derive(Debug)]
@@ -101,8 +101,8 @@ pub(crate) fn to_mutable(value: &Value) -> Value {
     convert(value, false)
 }
 
-/// Converts the lists and mappings in a template literal to mutable collections. Marks them as
-/// literals, because Ansible copies a literal when it is passed to a call.
+/// Converts a list or mapping literal to a mutable collection. The result is flagged as a literal,
+/// so that it is copied when passed to a call, as in Ansible.
 pub(super) fn from_literal(value: &Value) -> Value {
     convert(value, true)
 }

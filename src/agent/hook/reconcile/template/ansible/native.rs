@@ -59,8 +59,8 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
     }
 }
 
-/// Quotes one word for a shell. A value with a line break still needs `| safe`, because crontabs
-/// and systemd units end the line there even inside quotes.
+/// Quotes a value as one shell word. A template must still add `| safe` to print a value with a
+/// line break, because quoting does not protect line breaks in crontabs and systemd units.
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);

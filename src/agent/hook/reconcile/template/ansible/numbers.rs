@@ -83,7 +83,8 @@ fn parse_float(value: &Value) -> Option<f64> {
     }
 }
 
-/// Removes the white space around a number, and the single underscores within it.
+/// Trims a number and removes its digit separators, as in `1_000`. Returns `None` for a leading,
+/// trailing or doubled underscore.
 fn remove_separators(text: &str) -> Option<String> {
     let groups = text.trim().split('_');
     if groups.clone().any(str::is_empty) {

@@ -41,10 +41,10 @@ const TEXT_METHODS: [&str; 9] = [
 ];
 const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
-/// Registers the internal filters that [`translate`] inserts calls to.
+/// Registers the internal filters that templates call after [`translate`] has rewritten them.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Replace the filter that checks the operands of `~` with a no-op. In `a * b ~ c`, that filter
-    // would convert `b` to a string, although the multiplication needs a number.
+    // Make the `OPERAND` filter a no-op. It normally converts the operands of `~` to strings, but
+    // in `a * b ~ c` it would convert `b` before the multiplication.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -137,14 +137,18 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
     }
 }
 
-/// A wrapper for an undefined macro argument. Without it, MiniJinja would substitute the parameter's default, unlike Jinja.
+/// A wrapper that keeps an undefined macro argument undefined, as in Jinja. MiniJinja would replace
+/// an unwrapped one with the parameter's default.
 #[derive(Debug)]
 struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Converts a call's arguments to follow Jinja's semantics, and returns them in reverse order for
-/// MiniJinja's `UnpackList` instruction. `operands` holds the arguments followed by the callee.
+/// Prepares a call's arguments as Jinja would: collections become mutable, and a macro can receive
+/// undefined values.
+///
+/// `operands` holds the arguments, followed by the callee. The result is in reverse order, for
+/// MiniJinja's `UnpackList` instruction.
 fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut arguments = operands.into_values();
     let is_macro = arguments
@@ -214,8 +218,8 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
 /// Checks the operands of `+`, and returns them in reverse order for MiniJinja's `UnpackList`
 /// instruction.
 ///
-/// Jinja HTML-escapes a plain string that is added to a string marked as safe. This engine does
-/// not, so it fails if the escaping would change the string.
+/// If only one operand is marked as safe, Python's Jinja HTML-escapes the other operand, but
+/// MiniJinja does not. This function fails if that would give a different result.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {
@@ -229,7 +233,8 @@ fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, E
     Ok(to_tuple([prepare(right)?, prepare(left)?]))
 }
 
-/// Copies a list produced by `+`, `*` or slicing, because MiniJinja's lazy result would reflect later changes of the operands.
+/// Copies the result of `+`, `*` or a slice into a new list. MiniJinja returns a lazy view, which
+/// would change if the template later modified an operand.
 fn copy_list(result: Value) -> Result<Value, Error> {
     if python::is_list(&result) && !result.is_tuple() {
         return Ok(from_literal(&result.try_iter()?.collect()));
@@ -248,8 +253,8 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 }
 
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
-    // Compare by Python's rules, because MiniJinja orders booleans differently. Return the ordering
-    // (-1, 0 or 1) and 0 as the new operands of the template's operator.
+    // Compare by Python's rules, because MiniJinja orders booleans differently. Then replace the
+    // operands, so that `left < right` is evaluated as `order < 0`, where `order` is -1, 0 or 1.
     let order = python::compare(&left, &right)?;
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }

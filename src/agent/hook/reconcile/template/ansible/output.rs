@@ -10,7 +10,8 @@ use super::mutable::has_written_order;
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 
-/// A summary of what a file, macro or block has printed so far, which determines the type of its result.
+/// A summary of what a template, macro or block has printed so far. If it prints just one
+/// non-string value, its result keeps that value's type instead of becoming a string.
 #[derive(Default)]
 enum Printed {
     #[default]
@@ -29,7 +30,8 @@ struct Outputs {
     captures: Vec<Printed>,
 }
 
-/// The line breaks at the end of a template, which Ansible restores if whitespace control has removed them.
+/// The number of newlines at the end of a template. Ansible appends them to the output if
+/// whitespace control has stripped them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Ending {
     count: usize,
@@ -42,7 +44,8 @@ impl Ending {
         }
     }
 
-    /// Appends the template's trailing newlines if the rendered file lacks them. As in Ansible, a non-string result gets none.
+    /// Appends the template's trailing newlines if the rendered file lacks them. As in Ansible,
+    /// appends nothing if the template evaluated to something other than a string.
     pub(crate) fn restore(self, state: &State, file: &mut String) {
         if let Some(Outputs {
             file: Printed::Text,
@@ -124,8 +127,8 @@ pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     }
 }
 
-/// Stops capturing the output of a template's call to `callee`. For a macro, returns the value that
-/// the macro printed. For any other function, returns `result` unchanged.
+/// Ends the output capture around a call to `callee`, and returns the call's value. For a macro,
+/// that is the value that it printed. For any other function, it is `result`.
 pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
     let captured = end_capture(state, result.clone());
     if is_macro(&callee) { captured } else { result }

@@ -256,7 +256,8 @@ fn format_scalar(value: &Value) -> Result<String, Error> {
 }
 
 pub(super) fn format_float(number: f64) -> String {
-    // Start from Rust's debug format, which uses an exponent when Python does. Give the exponent a sign and two digits.
+    // Rust's debug format switches to exponent notation at the same magnitudes as Python. Only the
+    // exponent needs changing: Python writes a sign and at least two digits.
     let text = format!("{number:?}").to_lowercase();
     match text.split_once('e') {
         Some((digits, exponent)) => {
@@ -294,7 +295,8 @@ fn is_visible(letter: char) -> bool {
         return !letter.is_control();
     }
 
-    // Test whether `escape_debug` keeps the character, because it escapes the same characters as
-    // Python. Prepend a space, because it always escapes a combining mark at the start of a string.
+    // Rust's `escape_debug` escapes the same characters as Python, so check that it leaves this one
+    // unescaped. The leading space is needed because a combining mark at the start of a string is
+    // always escaped.
     format!(" {letter}").escape_debug().count() == 2
 }

@@ -15,7 +15,7 @@ use crate::agent::hook::reconcile::template::text::{
     as_text, check_size, find_control, invalid, keywords,
 };
 
-/// The filters that are available in both template syntaxes.
+/// The regex filters that are available with and without `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("regex_escape", escape),
     ("regex_findall", find_all),
@@ -161,8 +161,9 @@ impl<'a> Matches<'a> {
     }
 
     fn find_next(&mut self, state: &mut State) -> Result<Option<Match<'a>>, Error> {
-        // Add `(?!\G)` only after an empty match, so that the search advances. After a non-empty
-        // match, Python allows an empty match at the same position, unlike Rust.
+        // After an empty match, append `(?!\G)` to forbid another empty match at the same offset,
+        // which would loop forever. After a non-empty match, allow an empty match there, as Python
+        // does.
         let regex = if self.was_empty {
             compile(state, &format!(r"(?:{})(?!\G)", self.pattern))?
         } else {
@@ -187,7 +188,8 @@ impl<'a> Matches<'a> {
     }
 }
 
-/// Translates a Python pattern for matching against the call's input, and prepends the requested inline flags.
+/// Translates a Python regular expression to Rust's syntax, and prepends `(?i)` and `(?m)` if
+/// requested. The translation depends on whether the call's input ends with a newline.
 fn prepare(
     call: &mut Call,
     pattern: &Value,
@@ -322,8 +324,9 @@ fn compile(state: &mut State, pattern: &str) -> Result<Arc<Regex>, Error> {
     ))
 }
 
-/// Translates a Python regular expression to Rust's syntax. In Python, `$` also matches before a
-/// final newline, and character classes do not nest.
+/// Translates a Python regular expression to Rust's syntax, preserving Python's behavior. For
+/// example, Python's `$` also matches before a final newline, and its character classes do not
+/// nest.
 fn translate(pattern: &str, has_final_newline: bool) -> String {
     let mut out = String::new();
     let mut is_in_class = false;

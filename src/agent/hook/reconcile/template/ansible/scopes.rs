@@ -1,4 +1,5 @@
-//! Handles statements whose variable scoping differs between Jinja and MiniJinja, by inserting tags or rejecting them.
+//! Emulates Jinja's variable scoping where MiniJinja's differs, by inserting extra tags. Rejects
+//! the statements for which that is not possible.
 
 /// The tags to insert before and after a statement to give it Jinja's scoping.
 #[derive(Default)]

@@ -103,8 +103,8 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Permit line breaks in the result only if this filter added all of them. A line break in the
-    // input or in an argument could end the comment early.
+    // Exempt the result from the check against line breaks only if the input and arguments contain
+    // none. An injected line break could end the generated comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -13,9 +13,11 @@ const SPECIAL_VARIABLES: &[&str] = &[
     "template_mtime", "template_path", "template_run_date", "template_uid", "vars",
 ];
 
-/// The prefixes after `ansible_` that mark a variable as a user setting, rather than a fact that
-/// Ansible gathers. `vars` need not define these variables, because they are usually undefined or
-/// empty in Ansible too.
+/// The prefixes that mark an `ansible_*` variable as a user setting rather than a gathered fact,
+/// such as `become` in `ansible_become_user`.
+///
+/// A hook's `vars` need not define these variables, because they are usually undefined or empty in
+/// Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 

@@ -88,7 +88,8 @@ fn parse_semantic(text: &str) -> Option<Value> {
         return None;
     }
 
-    // Insert flags into the sort key, so that a pre-release sorts before its release, and a numeric part before a word.
+    // Add booleans to the sort key, so that a pre-release sorts before its release, and numbers
+    // sort before words within a pre-release.
     let mut parts = vec![parse_release(release)?, pre_release.is_empty().into()];
     for part in pre_release.split_terminator('.').map(to_part) {
         parts.extend([Value::from(!part.is_number()), part]);

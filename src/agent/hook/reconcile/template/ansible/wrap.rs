@@ -13,7 +13,8 @@ use crate::agent::hook::reconcile::template::text::invalid;
 /// The pattern that splits a line into words and runs of spaces.
 const WORD: &str = r"[ \t]+|[^ \t]+";
 
-/// The pattern that splits a line into words and runs of spaces, and also at dashes (`--`) and after hyphens within words.
+/// The pattern that splits a line like `WORD`, but also splits at `--` and after a hyphen inside a
+/// word.
 const WORD_PART: &str = concat!(
     r#"[ \t]+|(?<=[\w!"'&.,?])-{2,}(?=\w)|[^ \t]+?(?:"#,
     r"-(?:(?<=[^\d\W]{2}-)|(?<=[^\d\W]-[^\d\W]-))(?=[^\d\W]-?[^\d\W])",

@@ -22,7 +22,8 @@ struct Writer {
     flow: Option<bool>,
 }
 
-/// Serializes `input` as YAML. `indent` and `flow` apply unless the template passes `indent` or `default_flow_style`.
+/// Serializes `input` as YAML. `indent` and `flow` are the defaults for the filter's arguments
+/// `indent` and `default_flow_style`.
 pub(super) fn write(
     input: &Value,
     arguments: &[Value],

@@ -87,7 +87,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns how an instruction's result is tested for truth, or `None` if it is not tested or is always a boolean.
+    /// Returns how the result of the instruction at `pc` is used as a truth value, for example in
+    /// an `if` or an `or`. Returns `None` if it is not used that way, or is already a boolean.
     pub(super) fn find_truth_test(self, pc: u32) -> Option<TruthTest> {
         use Instruction as I;
 
@@ -143,7 +144,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Matches the pattern `x and x`, where `pc` ends the first `x`. Returns the position after the second `x`.
+    /// Detects an expression `x and x` with identical operands, and returns the position just after
+    /// it. `pc` is the last instruction of the first operand.
     fn skip_repetition(self, pc: u32) -> Option<u32> {
         let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
             return None;
@@ -183,7 +185,7 @@ impl<'c, 's> Code<'c, 's> {
         Some((variable, fields + &field))
     }
 
-    /// Adds the names that this code reads, assigns and calls to `names`.
+    /// Collects into `names` every identifier that this bytecode reads, assigns or calls.
     pub(super) fn collect_names(self, names: &mut Names<'s>) {
         let mut macros = std::collections::BTreeMap::new();
         for (pc, instruction) in self.iter() {
@@ -245,8 +247,9 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Returns the free variables (those that the template never assigns) from which `name` may get
-    /// its value through assignments. If `name` is free, it is included too.
+    /// Follows assignments backwards from the variable `name`, and returns the free variables that
+    /// its value may come from. A variable is free if the template never assigns to it, so the
+    /// result can include `name` itself.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

@@ -1,4 +1,5 @@
-//! Builds template values from parsed JSON or YAML. Strings inherit the document's source key, and mappings may be sorted.
+//! Builds template values from parsed JSON or YAML, optionally sorting mappings by key. Each string
+//! remembers which key the document came from, for error messages.
 
 use std::fmt;
 
@@ -14,14 +15,14 @@ use super::rules::{is_list, list_items};
 /// parsers already limit the nesting depth.
 pub(super) struct DocumentBuilder {
     pub(super) origin: Origin,
-    /// The line of the template that parses the document.
+    /// The template line on which the document is parsed, for use in warnings.
     pub(super) line: usize,
     pub(super) sorts_mappings: bool,
 }
 
 impl DocumentBuilder {
-    /// Parses JSON directly into template values, or returns `None` if it is invalid. It uses a single pass,
-    /// because a template may parse thousands of keys.
+    /// Parses JSON directly into template values. Returns `None` if the JSON is invalid. Builds no
+    /// intermediate JSON tree, because a template may parse thousands of keys.
     pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
         let mut parser = serde_json::Deserializer::from_str(text);
         let document = parser.deserialize_any(self).ok()?;

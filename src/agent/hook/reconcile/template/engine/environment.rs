@@ -19,7 +19,8 @@ const READERS: [&str; 7] = ["confd_resource", "env", "get", "glob", "ls", "node"
 /// The other template functions that oxetcd adds to Jinja, besides those in [`READERS`].
 const HELPERS: [&str; 4] = ["debug", "exists", "fail", "json"];
 
-/// Builds the environment for templates that read `tree` and these environment variables.
+/// Builds the MiniJinja environment. Its templates read keys from `tree`, and environment variables
+/// from `variables`.
 pub(super) fn build(
     tree: &Arc<Tree>,
     variables: &Variables,

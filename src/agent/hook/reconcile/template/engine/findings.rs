@@ -96,9 +96,10 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The first mapping that the template iterated over in an order other than its written order.
+    /// The first mapping that sorting has reordered, among those that the template iterated over.
     pub(super) reordered: Option<MappingSource>,
-    /// For each reordered mapping that the template iterated over, a hash of the mapping's keys.
+    /// A hash of the keys of each mapping that the template iterated over in an order other than
+    /// the written one.
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
@@ -112,7 +113,8 @@ pub(super) struct Warning {
     pub(super) message: String,
 }
 
-/// The template line that built a mapping, and the key that the mapping was parsed from.
+/// The origin of a mapping: the template line that built it and, if it was parsed from an etcd
+/// key's value, that key.
 #[derive(Clone, Debug)]
 pub(super) struct MappingSource {
     pub(super) line: usize,
@@ -125,12 +127,13 @@ pub(super) fn take() -> Findings {
     FINDINGS.take()
 }
 
-/// Calls `change` on the thread-local warnings and statistics of the current rendering.
+/// Calls `change` on the warnings and statistics of the template that this thread is rendering.
 pub(super) fn update<T>(change: impl FnOnce(&mut Findings) -> T) -> T {
     FINDINGS.with_borrow_mut(change)
 }
 
-/// Records a warning. The same mistake on the same line, as in a loop, is reported only for its first value.
+/// Records a warning about `value`. If the same mistake recurs on the same line, as in a loop, only
+/// the first occurrence is recorded.
 pub(super) fn warn(line: usize, mistake: Mistake, value: &Value) {
     update(|findings| {
         let is_same = |warning: &Warning| warning.line == line && warning.mistake == mistake;

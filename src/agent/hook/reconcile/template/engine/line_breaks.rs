@@ -1,7 +1,13 @@
-//! Prevents key values from injecting lines into a template that uses Ansible's syntax.
+//! Prevents a key's value from injecting lines into the output of a `syntax: ansible` template.
 //!
-//! Line breaks in the template and in `vars` are marked safe, as if by `| safe`. A computed string is marked only if none of
-//! its line breaks can come from a key. An operation unknown to this module thus causes an error, never an injected line.
+//! Printing a string with a line break is an error, unless the string is marked as safe. This
+//! module marks:
+//!
+//! - strings from the template itself and from `vars`;
+//! - computed strings whose line breaks cannot have come from a key's value.
+//!
+//! The result of an operation that this module does not know stays unmarked. A gap here therefore
+//! causes an error, never an injected line.
 
 use minijinja::value::{Value, ValueKind};
 
@@ -12,8 +18,11 @@ use super::rules::{is_list, list_items};
 /// Maximum depth to which values are searched for line breaks.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods that cannot turn their input into new line breaks, as `b64decode` can.
-/// They only copy text or insert line breaks of their own. `""` stands for the operators.
+/// The filters and methods whose result is safe to print if their operands are. Any line break in
+/// the result is either copied from an operand or added as formatting. `b64decode`, for example, is
+/// not listed, because it can decode data into a line break.
+///
+/// The empty name stands for all operators.
 #[rustfmt::skip]
 const COPYING: &[&str] = &[
     "", "capitalize", "center", "comment", "indent", "join", "lower", "lstrip", "quote", "replace", "rstrip", "split",
@@ -40,8 +49,8 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks the line breaks in `result` as safe to print, if the operation only copies text and all
-/// `operands` were already safe to print.
+/// Marks the line breaks in `result` as safe to print if they can only have been copied from
+/// `operands` that are already safe.
 ///
 /// `name` is the filter or method that produced `result`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
@@ -50,13 +59,14 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
         Some(letters.filter_map(find_control).count())
     };
     let only_copies = match name {
-        // Accept only group references in the replacement, because other escapes can create a line break.
+        // `regex_replace` merely copies text if the only escapes in its replacement are group
+        // references, such as `\1`. An escape such as `\n` would create a new line break.
         "regex_replace" => operands
             .get(2)
             .and_then(Value::as_str)
             .is_some_and(has_only_groups),
-        // Check that the result has as many control characters as the format string, because `%c`
-        // can create a line break.
+        // `format` can create a line break with `%c`. It has only copied text if the result has the
+        // same number of control characters as the format string.
         "format" => operands.first().and_then(count_controls) == count_controls(&result),
         _ => COPYING.contains(&name),
     };
@@ -73,9 +83,9 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Removes the mark that `| safe` sets from each operand of the `replace` filter. If its pattern is
-/// marked safe, `replace` rejects an input with line breaks, even when the template is removing
-/// those line breaks.
+/// Returns the operands of the `replace` filter without their `| safe` marks. With a pattern that
+/// is marked safe, `replace` would reject any multi-line input, so a template could not use it to
+/// remove line breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -47,10 +47,10 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The number of keys read, or of bytes produced, from which a rendering counts as large.
+/// The thresholds, in keys read and bytes written, at which a rendering counts as large.
 ///
-/// Checking whether the order of mapping keys affects the output takes a second rendering, so the
-/// result of that check is cached for large renderings.
+/// Checking whether the order of mapping keys affects the output requires rendering twice. For
+/// large renderings, the result of this check is therefore cached.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -66,8 +66,8 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// Returns whether the template must render exactly as it did in release 0.3.0, because it uses
-    /// neither `strict` nor `syntax: ansible`.
+    /// Returns whether the template uses neither `strict` nor `syntax: ansible`. Such a template
+    /// must render exactly as it did in release 0.3.0.
     fn keeps_released_output(self) -> bool {
         !self.is_strict && !self.is_ansible
     }
@@ -86,7 +86,8 @@ pub(crate) struct Input<'a> {
     /// A cache from the hook's previous rendering. It records whether sorting mappings by key
     /// changed a template's output.
     pub(crate) order_verdicts: &'a OrderVerdicts,
-    /// The maximum number of MiniJinja instructions to execute, for a caller that cannot enforce a time limit.
+    /// The maximum number of MiniJinja instructions to execute. Callers set it if they cannot
+    /// enforce a time limit.
     pub(crate) fuel: Option<u64>,
 }
 
@@ -98,11 +99,14 @@ pub(crate) struct Output {
     pub(crate) order_verdicts: OrderVerdicts,
 }
 
-/// Renders a template.
+/// Runs the template in `input` against its snapshot of the keys, and returns the text with any
+/// warnings.
 ///
 /// # Errors
 ///
-/// The template is not valid, uses a missing value, prints a control character from a key, or is strict and has a type mistake.
+/// - The template is invalid, or uses a missing value.
+/// - It prints a control character that comes from a key.
+/// - It has a type mistake, and the hook sets `strict`.
 pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     let Input { name, options, .. } = *input;
     let mut warnings = check_header(name, input.text, options)?;

@@ -9,12 +9,12 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// Cached answers to whether sorting the mappings changes a template's output, keyed by
-/// [`fingerprint`]. Used for large renderings.
+/// A cache of whether a template's output depends on the order of its mappings, keyed by
+/// [`fingerprint`]. It avoids rendering a large template twice each time to find out.
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A mapping sorted by key. If sorting changed the order, the mapping records when a template
-/// iterates over it, so that the hook can warn about the changed output.
+/// A mapping sorted by key. If the sorted order differs from the written order, iterating over the
+/// mapping is recorded. The hook can then warn that sorting affects the output.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -87,8 +87,9 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step` without recording that it iterates over a mapping whose order was changed by
-/// sorting. Use this for operations whose result does not depend on the order.
+/// Runs `step`, an operation whose result does not depend on the order of mapping entries. Any
+/// iteration in `step` is therefore not recorded as a sign that sorting may have changed the
+/// template's output.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -96,8 +97,8 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the cache key for `OrderVerdicts`. It covers the template and the keys of each iterated
-/// mapping whose order was changed by sorting. It does not cover the mappings' values.
+/// Hashes the template together with the keys of the mappings that sorting has reordered. The hash
+/// is the cache key for whether sorting changes the template's output.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

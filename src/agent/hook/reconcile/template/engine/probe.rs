@@ -16,15 +16,16 @@ use super::findings::{self, MappingSource, Mistake};
 use super::rules::{Rules, is_list, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
 
-/// The name of the internal Jinja test that runs a type [`Check`] during rendering. The internal
-/// filter that runs an [`Action`] has the same name.
+/// The name of the internal Jinja test and filter that are inserted into templates for type
+/// checking. The test runs a [`Check`], and the filter runs an [`Action`].
 pub(super) const PROBE: &str = "__probe";
 
 /// The settings that control type checks, mapping order and line breaks during one rendering.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mode {
     pub(super) options: Options,
-    /// Whether literal and parsed mappings are sorted by key; see `order`.
+    /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
+    /// template and parsed documents.
     pub(super) sorts_mappings: bool,
     /// Whether to track which line breaks are safe to print; see `line_breaks`. Set for Ansible
     /// templates that read keys or environment variables.
@@ -37,8 +38,9 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Prepares a template literal for this mode. With `marks_line_breaks`, marks the literal's
-    /// line breaks as safe to print. Otherwise, with `sorts_mappings`, sorts a mapping by key.
+    /// Adapts a literal value in a template to this mode. If `marks_line_breaks` is set, marks the
+    /// value's line breaks as safe to print. If only `sorts_mappings` is set, sorts a mapping by
+    /// key.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)
@@ -51,8 +53,8 @@ impl Mode {
 }
 
 /// A runtime type check ([`Check`]) or operation ([`Action`]) that is inserted into a template's
-/// bytecode. It is passed as the last argument to the internal test or filter [`PROBE`], which runs
-/// it.
+/// bytecode. The bytecode runs it by calling the internal test or filter [`PROBE`], with this value
+/// as the last argument.
 #[derive(Debug)]
 pub(super) struct Probe<T> {
     pub(super) rules: Rules,
@@ -91,26 +93,28 @@ pub(super) enum Operator {
     Subscript,
 }
 
-/// Static information about an expression that is tested for truth.
+/// What is known at compile time about an expression that is used as a condition, such as `x` in
+/// `{% if x %}`.
 #[derive(Debug)]
 pub(super) struct Condition {
     pub(super) test: TruthTest,
     /// The variable's name, if the tested expression is just a variable.
     pub(super) variable: Option<String>,
-    /// The name to report if the value is undefined.
+    /// The variable name to report if the tested value is undefined. `None` if an undefined value
+    /// is acceptable.
     pub(super) required: Option<String>,
 }
 
-/// A template operation, such as a filter call, that the inserted checking code performs in place
-/// of the template engine. The template receives the operation's result.
+/// A template operation, such as a filter call, that is intercepted so that it can be checked at
+/// run time. Unlike a `Check`, it produces a new value for the template.
 #[derive(Debug)]
 pub(super) enum Action {
     Filter(String),
     Test(String),
     Method(String),
     Function(String),
-    /// Copies tracking data from an operator's operands to its result: which key the text came
-    /// from, and whether its line breaks may be printed. The operands are passed as a tuple.
+    /// Propagates metadata from an operator's operands (passed as a tuple) to its result. The
+    /// metadata says which key a string came from, and whether its line breaks may be printed.
     Derive,
     SortMapping,
 }
@@ -295,8 +299,8 @@ impl Probe<Action> {
         })
     }
 
-    /// Copies two facts from `operands` to the `result` of the operation `name`: which key a value
-    /// came from, and whether its line breaks are trusted (not injected by a key).
+    /// Propagates metadata from `operands` to `result`, the output of the operation `name`. The
+    /// metadata says which key a value came from, and whether its line breaks may be printed.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;

@@ -84,7 +84,8 @@ impl<'s> Program<'s> {
             .map(Code)
     }
 
-    /// Renders the template once, and clears the thread-local trace and findings afterwards.
+    /// Renders the template once. Returns the output, and the findings (such as warnings) that were
+    /// collected during the rendering.
     pub(super) fn run(
         &self,
         engine: &Environment<'s>,
@@ -101,7 +102,8 @@ impl<'s> Program<'s> {
             self.warn_of_unreached_conditions(input.tree);
         }
 
-        // Report an unsupported `vars` value in place of any later error, because it is the root cause.
+        // If the template used an unsupported value from `vars`, report that value as the error.
+        // Any later error is only a consequence.
         let mut findings = findings::take();
         if let Some(message) = findings.unusable.take() {
             let line = result.err().and_then(|error| error.line);
@@ -133,8 +135,9 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // Turn on auto-escaping, which makes the formatter reject line breaks in printed values. An
-        // Ansible template that reads no keys needs no such protection.
+        // Turn on auto-escaping, which makes the formatter reject line breaks in printed values, so
+        // that a key's value cannot inject lines. An Ansible template that reads no keys does not
+        // need this protection.
         let escaping = if mode.is_plain_ansible() {
             AutoEscape::None
         } else {
@@ -176,7 +179,7 @@ impl<'s> Program<'s> {
     }
 }
 
-/// Fails for a statement that loads another template.
+/// Fails if the template uses `include`, `import` or `extends`, which hooks do not support.
 fn refuse_other_templates(name: &str, code: Code<'_, '_>) -> Result<(), RenderError> {
     for (pc, instruction) in code.iter() {
         if matches!(

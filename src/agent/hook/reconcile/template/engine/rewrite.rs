@@ -18,8 +18,8 @@ use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The index in MiniJinja's lookup cache that is reserved for [`PROBE`], which runs the inserted
-/// runtime checks. The indices of all other filters and tests are shifted up by one.
+/// The slot in MiniJinja's lookup cache for [`PROBE`], the internal filter and test that runs the
+/// inserted runtime checks. All other filters and tests move up by one slot to make room.
 const PROBE_SLOT: u8 = 0;
 
 /// The number of slots in MiniJinja's lookup cache for filters and tests.
@@ -27,8 +27,8 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests that are called without runtime instrumentation, to save time. They
-/// need no type check and create no new string.
+/// Common filters and tests that get no inserted runtime check, to save time. They need no type
+/// check, and create no new string whose origin would have to be tracked.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -91,11 +91,12 @@ impl<'s> Rewriter<'_, 's> {
         rewritten
     }
 
-    /// Detects a call of `ls` or `tree` on a key that holds a serialized list or mapping instead of
-    /// being a directory. Returns the key's value if the instruction at `pc` is such a call.
+    /// Detects a mistaken call of `ls` or `tree` at instruction `pc`, and returns the value of the
+    /// listed key. The call is mistaken if the key holds a serialized list or mapping instead of
+    /// being a directory.
     ///
-    /// Checks only keys that are written as literals, because a template that walks the tree
-    /// recursively may legitimately pass any leaf key.
+    /// Checks only literal key arguments, because a template that walks the tree recursively may
+    /// legitimately pass any leaf key.
     fn find_listed_value(&self, code: Code<'_, 's>, pc: u32) -> Option<Value> {
         let Instruction::CallFunction("ls" | "tree", _) = code.0.get(pc)? else {
             return None;
@@ -109,9 +110,8 @@ impl<'s> Rewriter<'_, 's> {
         trace::read(node).map(Value::from)
     }
 
-    /// Describes the condition at the instruction index `pc`, including whether an undefined value
-    /// is an error there. It is not an error for a missing key, an optional JSON field or an
-    /// omitted argument.
+    /// Describes the condition at instruction `pc`, including which variable must be defined there,
+    /// if any. Missing keys, optional JSON fields and omitted arguments may be undefined.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -194,7 +194,8 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Emits an original instruction, translated to Ansible's semantics if the template uses that syntax.
+    /// Copies one of the template's instructions to the output. If the template uses Ansible's
+    /// syntax, translates the instruction to behave as in Ansible.
     fn keep(&mut self, instruction: Instruction<'s>) {
         if self.mode.options.is_ansible {
             self.instructions.extend(ansible::translate(instruction));
@@ -308,8 +309,9 @@ impl<'s> Patch<'s> {
     fn call(&mut self, action: Action, count: Option<u16>) {
         self.load_probe(action);
 
-        // `load_probe` has pushed one more argument, so increment the argument count. For a call
-        // with `*arguments`, the count is on the stack, and must be incremented at run time.
+        // Add 1 to the argument count, for the argument that `load_probe` has just pushed. A call
+        // with `*arguments` has its count on the stack, so emit instructions that add 1 at run
+        // time.
         if count.is_none() {
             self.instructions.extend([
                 Instruction::Swap,

@@ -31,7 +31,8 @@ const OF_LISTS: &[&str] = &[
     "chain", "difference", "intersect", "product", "subset", "superset", "symmetric_difference", "union", "zip", "zip_longest",
 ];
 
-/// Filters that accept both strings and collections. A string is reported only if it looks like an unparsed list or mapping.
+/// Filters that accept both strings and collections. Passing a string counts as a type mistake only
+/// if the string looks like an unparsed list or mapping.
 #[rustfmt::skip]
 const OF_COLLECTION: &[&str] = &[
     "attr", "combine", "count", "dict2items", "dictsort", "first", "items", "items2dict", "last", "length", "list", "reverse",
@@ -59,14 +60,15 @@ impl Rules {
         Ok(())
     }
 
-    /// Returns whether a value is a string that satisfies `has_form`. In Ansible's syntax, only strings from keys count, so that
-    /// other strings behave as in Ansible.
+    /// Returns whether `value` is a string that satisfies `has_form`. With `syntax: ansible`, the
+    /// string must also come from a key, so that type checks leave all other strings working as in
+    /// Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
 
-    /// Like `is_text`, but returns false for a value that the template explicitly converted with `|
-    /// string`.
+    /// Like `is_text`, but returns false for a value that the template explicitly converted with
+    /// the `string` filter.
     fn is_unintended_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         self.is_text(value, has_form) && !trace::find_origin(value).is_declared_text
     }
@@ -79,8 +81,9 @@ impl Rules {
             return self.report(Mistake::Unparsed, value);
         }
 
-        // Warn if a key's string such as "true" is used as a condition, because "false" would count
-        // as true too. Do not fail even with `strict`, because the current result is correct.
+        // A key with a value such as "true" works as a condition only by accident, because "false"
+        // would be truthy too. Only warn, even with `strict`, because the current output is
+        // correct.
         if self.is_text(value, means_true) && is_from_key(value) {
             findings::warn(self.line, Mistake::Condition, value);
         }
@@ -139,14 +142,16 @@ impl Rules {
 
     pub(super) fn check_equality(self, left: &Value, right: &Value) -> Checked {
         for (text, other) in pair_texts(left, right) {
-            // Report any comparison of a key's whole value with a number, because that value is
-            // always a string. Report other strings only if they look numeric, because a field of a
-            // parsed document may have either type.
+            // A key's raw value is always a string, so comparing it with a number is always a
+            // mistake. Other values, such as JSON fields, may be strings or numbers by design, so
+            // report those only if the string looks like a number.
             if other.is_number() && (self.is_text(text, is_number) || trace::is_key_value(text)) {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // Allow comparing non-boolean text with `false`, because `get(KEY, false) != false` tests for a missing key.
+            // Report a string that is compared with a boolean. Make an exception for comparing with
+            // `false` a string that does not look like a boolean: `get(KEY, false) != false` is a
+            // valid test for whether a key exists.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -182,9 +187,9 @@ impl Rules {
         self.check_sorted([left.clone(), right.clone()].into_iter())
     }
 
-    /// Reports a mistake if strings such as `"10"` are sorted together with numbers, or sort
-    /// differently as text than as numbers. Strings of equal width, such as dates, sort correctly
-    /// and are not reported.
+    /// Reports a type mistake if numeric strings such as `"10"` are sorted together with numbers,
+    /// or if their text order differs from their numeric order. Strings of equal width, such as
+    /// dates, sort correctly and are not reported.
     fn check_sorted(self, values: impl Iterator<Item = Value>) -> Checked {
         let mut texts = Vec::new();
         let mut has_number = false;
@@ -226,8 +231,8 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Accept the test if any sampled element of the list has the same type as `item`, because a
-        // list such as `[true, 'true']` mixes types on purpose.
+        // Report no mistake if any sampled element of the list has the same type as `item`. A list
+        // such as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -295,8 +300,8 @@ impl Rules {
             return self.check_condition(input);
         }
 
-        // Only warn if a key's JSON or YAML text is encoded again, even in a strict hook. Some
-        // programs do expect a document nested inside a string.
+        // Warn about double encoding: the key's value is already JSON or YAML. This is not an error
+        // even with `strict`, because some programs expect a document nested inside a string.
         let is_encoder = matches!(
             name,
             "to_json" | "to_nice_json" | "to_yaml" | "to_nice_yaml"
@@ -360,9 +365,9 @@ impl Rules {
         }
     }
 
-    /// Type-checks the items that `select` or a similar operation examines. `test` holds the name
-    /// and arguments of the Jinja test applied to each item. If `test` is empty, each item is
-    /// checked as a condition.
+    /// Type-checks the items that a filter such as `select` examines. `test` holds the name and
+    /// arguments of the Jinja test that the filter applies. If `test` is empty, each item is
+    /// type-checked like the condition of an `if`.
     fn check_selection(self, mut items: impl Iterator<Item = Value>, test: &[Value]) -> Checked {
         items.try_for_each(|item| match test {
             [name, arguments @ ..] => {
@@ -401,8 +406,9 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether a string starts or ends with a non-digit, which suggests deliberate
-/// concatenation, as in `major + '.'` or `major + '-1'`. Strings from keys never count.
+/// Returns whether a string starts or ends with a non-digit, like the literals in `major + '.'` and
+/// `major + '-1'`. That suggests that `+` is meant as concatenation, not addition. Always false for
+/// a string that comes from a key.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();

@@ -31,11 +31,14 @@ struct Variable {
 }
 
 impl Vars {
-    /// Reads the documents in `keys`. A variable in a later document replaces an earlier definition entirely, without merging.
+    /// Loads template variables from the values of `keys`. If two keys define the same variable,
+    /// the later definition wins, without merging.
     ///
     /// # Errors
     ///
-    /// A document is not valid, a key without `${host}` is missing, or the host's name is needed and unknown.
+    /// - A key's value is not a valid document.
+    /// - A key is missing. Keys that contain `${host}` are optional.
+    /// - The host's name is needed but unknown.
     pub(crate) fn load(
         keys: &[String],
         tree: &Tree,
@@ -178,9 +181,11 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps a collection that has unsupported YAML items, so that reading such an item fails the
-    /// rendering. Any other collection is returned unwrapped, and is made mutable under `syntax:
-    /// ansible`.
+    /// Wraps `collection` if any of its `items` is unsupported YAML, so that the template fails
+    /// only if it reads that item.
+    ///
+    /// A collection without unsupported items needs no wrapper, and is only made mutable under
+    /// `syntax: ansible`.
     fn guard<'t>(
         &self,
         collection: Value,

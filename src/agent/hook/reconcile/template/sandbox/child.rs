@@ -53,7 +53,8 @@ fn restrict() -> io::Result<()> {
     // Name the process, because `ps` would otherwise show "exe".
     let _ = prctl::set_name(c"etcdctl-render");
 
-    // Disable core dumps: a failed allocation aborts, and the dump would be large and contain the values of keys.
+    // Disable core dumps. Exceeding the memory limit aborts this process, and its dump would be
+    // large and contain possibly secret values.
     prctl::set_dumpable(false)?;
 
     let mut limit = getrlimit(Resource::Data);

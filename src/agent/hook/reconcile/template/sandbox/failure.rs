@@ -1,4 +1,4 @@
-//! The limits of the sandbox, and the ways in which a job fails.
+//! The resource limits and errors of the child process that renders templates.
 
 use std::io;
 use std::time::Duration;

@@ -33,7 +33,7 @@ pub(crate) enum Task {
     Render,
     /// Compile the template, and look for unknown filters, tests and functions.
     Check,
-    /// Compile the template, without looking for unknown names.
+    /// Compile the template only. Unknown filters, tests and functions are not reported.
     CheckSyntax,
 }
 

@@ -126,8 +126,8 @@ async fn run_in_slot(
 
         drop(slot);
 
-        // Reply before dropping the pool, so that the caller does not wait for the child's exit.
-        // Ignore a send error, because the caller may be gone.
+        // Send the result before dropping the pool, because the drop can block until the child
+        // process exits. Ignore a send error, because the caller may be gone.
         let _ = sender.send(result);
         drop(pool);
     });
@@ -135,7 +135,7 @@ async fn run_in_slot(
 }
 
 impl Pool {
-    /// Returns the shared pool, creating it if no other job holds it.
+    /// Returns the shared pool of child processes, creating it if no other job is using it.
     fn join() -> Arc<Self> {
         static SHARED: Mutex<Weak<Pool>> = Mutex::new(Weak::new());
 
@@ -169,8 +169,8 @@ impl Pool {
     fn take_worker(&self) -> io::Result<Worker> {
         let idle = lock(&self.0).pop();
 
-        // Check that the idle child process is still usable. If the kernel has killed it, the crash
-        // would be blamed on the next template.
+        // Reuse the idle child process only if it is still usable. Otherwise a process that the
+        // kernel killed while idle would be reported as a crash of the next template.
         if let Some(mut worker) = idle
             && worker.is_reusable()
         {

@@ -38,7 +38,7 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 /// earlier jobs can have leaked in it.
 const REUSE_CPU_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// A child process, which is killed when this is dropped.
+/// A handle to a child process that renders templates. Dropping the handle kills the process.
 pub(super) struct Worker {
     child: Child,
     socket: UnixStream,
@@ -52,7 +52,6 @@ struct Supervised<'w> {
     may_continue: &'w mut dyn FnMut(Duration) -> bool,
     /// The name of the current template.
     name: &'w str,
-    /// The time at which the current template started rendering.
     began: Instant,
     /// The CPU time that the child had used before the current template.
     cpu_before: Duration,
@@ -151,7 +150,8 @@ impl Worker {
             return error.into();
         }
 
-        // Tolerate a failed wait, because the exit status is lost if this process inherited an ignored SIGCHLD.
+        // Use a default status if `wait` fails. That happens if this process was started with
+        // SIGCHLD ignored, because the kernel then discards the child's exit status.
         let status = self.child.wait().unwrap_or_default();
         let mut message = String::new();
         let _ = self.stderr.read_to_string(&mut message);
@@ -211,7 +211,8 @@ impl Supervised<'_> {
         }
     }
 
-    /// Repeats a read or a write that times out, until it succeeds or a limit is exceeded.
+    /// Retries a socket read or write each time that it times out. Fails once the rendering job
+    /// exceeds one of its resource limits.
     fn transfer(
         &mut self,
         mut attempt: impl FnMut(&UnixStream) -> io::Result<usize>,

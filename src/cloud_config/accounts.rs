@@ -77,7 +77,7 @@ impl Accounts {
         accounts
     }
 
-    /// Looks up a user by login name.
+    /// Returns the `/etc/passwd` entry with this login name. Does not match a numeric UID.
     pub fn user(&self, name: &str) -> Option<&Account> {
         self.users.get(name)
     }

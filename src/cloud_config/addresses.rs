@@ -1,5 +1,5 @@
-//! The addresses of the host that a document refers to: `$private_ipv4`, `$public_ipv4`, `$private_ipv6` and
-//! `$public_ipv6`.
+//! The host addresses that a cloud-config can use as variables: `$private_ipv4`, `$public_ipv4`,
+//! `$private_ipv6` and `$public_ipv6`.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -17,7 +17,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Every address kind, in declaration order.
+    /// The four address variables that a cloud-config can use, such as `$private_ipv4`.
     pub const ALL: [Self; 4] = [
         Self::PrivateIpv4,
         Self::PublicIpv4,
@@ -84,7 +84,7 @@ impl Addresses {
     ///
     /// # Errors
     ///
-    /// `text` is not an IP address of the family (IPv4 or IPv6) that `kind` requires, and so must not be substituted.
+    /// `text` is not an IP address of the family (IPv4 or IPv6) that `kind` requires.
     pub fn set(&mut self, kind: Kind, text: &str) -> Result<(), InvalidAddress> {
         let text = text.trim();
         if text.is_empty() {

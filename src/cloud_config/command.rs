@@ -24,13 +24,13 @@ use crate::config::{API_VERSION, argv, help};
 use crate::host::stderr;
 use crate::host::systemd::PACKAGED_UNIT;
 
-/// The exit status if the document was rejected, or a step failed before the options of etcd were written.
+/// The exit status if the document was rejected, or if applying it failed before etcd's options
+/// were written.
 const REJECTED: u8 = 1;
 
 /// The exit status if the document was only partly applied. This status does not prevent etcd from starting.
 const INCOMPLETE: u8 = 3;
 
-/// The exit status for invalid command-line arguments.
 const USAGE: u8 = 2;
 
 const EXAMPLES: &str = "\
@@ -227,7 +227,8 @@ impl Options {
             None => PathBuf::from("/"),
         };
 
-        // With --join, save addresses given in the caller's environment, because later boots will not have those variables.
+        // With `--join`, save any host addresses that were passed in environment variables, because
+        // those variables will be unset on later boots.
         let is_join = matches.contains_id("join");
         let write_environment =
             matches.get_flag("write-environment") || is_join && has_unstored_addresses(&root);
@@ -341,7 +342,8 @@ impl Options {
     }
 
     fn context(&self, host: &Host<'_>, loaded: &Loaded, report: &mut Report) -> Context {
-        // Validate against example values, because the document may be meant for another host.
+        // For `--validate`, use an example host name and addresses, because the document may be
+        // meant for another host.
         if self.validate {
             return Context {
                 sections: self.sections.clone(),

@@ -11,7 +11,7 @@ use super::paths::{self, DOCUMENT};
 use super::report::{Position, Report, quoted};
 use super::{check, read, substitute};
 
-/// The keys that cloud-init takes in an item of `write_files`.
+/// The settings that cloud-init accepts in an item of `write_files`.
 const KEYS: &[&str] = &[
     "append",
     "content",
@@ -31,9 +31,11 @@ pub(super) struct Embedded {
     pub(super) has_rival: bool,
 }
 
-/// Copies the `coreos` section of a cloud-config that is embedded in `write_files` to the top level
-/// of `outer`. `outer` is the YAML tree of the enclosing user-data `text`, after address
-/// substitution.
+/// Looks for a second cloud-config embedded in the user-data's `write_files`, and copies its
+/// `coreos` section to the top level of `outer`.
+///
+/// `text` is the original user-data. `outer` is its YAML tree, in which variables such as
+/// `$private_ipv4` are already substituted.
 pub(super) fn lift(
     outer: &mut Node,
     text: &str,
@@ -105,8 +107,9 @@ fn decode(item: &Node) -> Vec<u8> {
     check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
 }
 
-/// Restores address variables such as `$private_ipv4` in the cloud-config that is embedded in
-/// `write_files`, because they must be substituted anew at each boot.
+/// Undoes the substitution of variables such as `$private_ipv4` in the `write_files` item that
+/// embeds a cloud-config. That document must keep its variables, because they are substituted anew
+/// at each boot.
 fn restore_variables(outer: &mut Node, written: &Node) {
     let Value::Map(pairs) = &mut outer.value else {
         return;
@@ -121,8 +124,9 @@ fn restore_variables(outer: &mut Node, written: &Node) {
     }
 }
 
-/// Reports an embedded document that would not be written to [`DOCUMENT`], for example because of a typo.
-/// Without its document, the host would start an unsecured cluster of its own.
+/// Reports a cloud-config that is embedded in the user-data but would not be written to
+/// [`DOCUMENT`], for example because of a typo in its path. Without that file, the host would start
+/// an unsecured cluster of its own.
 fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     if let Value::List(children) = &node.value {
         children
@@ -165,7 +169,8 @@ fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     }
 }
 
-/// Validates the `write_files` item and parses its embedded document. Node positions refer to the enclosing text `outer`.
+/// Validates a `write_files` item that contains a cloud-config, and parses that cloud-config.
+/// Positions in the result refer to `outer`, the text of the enclosing document.
 fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Report) -> Option<Node> {
     let entry = to_entry(item);
     for key in item
@@ -181,7 +186,8 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
     }
 
     let mode = entry.permissions.as_ref();
-    // Accept 384 and 256, because cloud-init prints an unquoted 0600 or 0400 in decimal when it merges user-data.
+    // Also accept 384 and 256, which are 0600 and 0400 in decimal. cloud-init converts an unquoted
+    // mode to decimal when it merges user-data.
     let is_private = mode.is_some_and(|mode| {
         mode.value.ends_with("00") || ["384", "256"].contains(&mode.value.as_str())
     });
@@ -254,7 +260,8 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Returns the `coreos` section and any unknown keys, for later validation. Warns about every key other than `coreos`.
+/// Selects the `coreos` section of an embedded cloud-config, and warns that every other section is
+/// ignored. Unknown sections are also returned, so that validation can report them.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {

@@ -1,8 +1,9 @@
-//! The record of the hooks that earlier runs wrote. This module does no I/O.
+//! Records which hook files `etcd-cloudinit` has written. This module does no I/O.
 //!
-//! A hook that is removed from the document is also removed from the host, but only if an earlier run wrote
-//! it and its file has not been changed since. Each run therefore lists the hooks that it wrote in a record file,
-//! with one JSON array of name and content per line. Like the hook files, the record file persists across boots.
+//! When a hook is removed from the cloud-config, its file is deleted only if this record lists it
+//! and the file is unedited.
+//!
+//! The record has one JSON array `[name, content]` per line, and persists across boots.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +46,8 @@ pub(super) fn strip_header(text: &str) -> &str {
     text.strip_prefix(HEADER).unwrap_or(text)
 }
 
-/// Serializes hooks for the record file, with one JSON `[name, content]` per line.
+/// Serializes hooks for the file that records which hooks `etcd-cloudinit` has written. Each line
+/// is a JSON array `[name, content]`.
 pub fn to_text<'h>(hooks: impl IntoIterator<Item = &'h HookFile>) -> String {
     let line = |hook: &HookFile| format!("{}\n", serde_json::json!([hook.name, hook.content]));
     hooks.into_iter().map(line).collect()

@@ -12,8 +12,9 @@ use super::report::{Position, Report};
 use super::sources::{Loaded, metadata};
 use crate::host::stderr;
 
-/// The comment that marks each line exported to `/etc/environment`. Addresses are never read from marked lines, because
-/// they may come from an earlier boot or from the host on which the image was built.
+/// The comment that precedes each line that this program writes to `/etc/environment`. Those lines
+/// are ignored when addresses are read, because they may be left over from an earlier boot or from
+/// the image build.
 const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
 /// Takes each of the host's addresses from the first source that provides it, and logs that source. The network interfaces
@@ -116,7 +117,8 @@ fn parse_environment(text: &str) -> (Addresses, Vec<InvalidAddress>) {
     })
 }
 
-/// Returns the valid addresses and adds a note for each invalid value. A document that needs a missing address fails later.
+/// Returns the valid addresses, and adds a note to `report` for each invalid one. An invalid
+/// address causes an error only later, if the document uses it.
 fn note_invalid(parsed: (Addresses, Vec<InvalidAddress>), report: &mut Report) -> Addresses {
     let (addresses, errors) = parsed;
     for error in errors {

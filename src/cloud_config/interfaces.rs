@@ -9,8 +9,8 @@ use nix::ifaddrs::getifaddrs;
 
 use super::addresses::{Kind, is_shared, kind};
 
-/// Name prefixes of network cards, bonds and VLANs. They identify physical interfaces where sysfs
-/// shows no device, as in a container.
+/// The name prefixes of network cards, bonds and VLANs. An interface with one of these prefixes
+/// counts as physical even if sysfs shows no device for it, as in a container.
 const PHYSICAL: [&str; 4] = ["eth", "en", "bond", "vlan"];
 
 /// Name prefixes of the interfaces that lead only to the containers and virtual machines of this host.

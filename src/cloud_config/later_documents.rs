@@ -4,8 +4,8 @@ use crate::config::sources::protection;
 use crate::util::user_file::strip_comment;
 use crate::yaml::report::{Position, Report};
 
-/// Reports security settings that follow the first YAML document. The text is scanned line by line instead of parsed,
-/// because the text after a stray `---` is rarely valid YAML.
+/// Reports security settings that would be ignored because they come after the first YAML document.
+/// Scans the text line by line, because the text after a stray `---` is rarely valid YAML.
 pub(super) fn check(text: &str, report: &mut Report) {
     let lines = text.lines().map(strip_comment).zip(1_usize..);
     let later = lines

@@ -10,7 +10,7 @@ use crate::agent::announce::settings::variable;
 /// The environment variable that sets the member's name.
 pub(super) const NAME: &str = "ETCD_NAME";
 
-/// The state of the host before the run.
+/// The host's state before `etcd-cloudinit` changes anything.
 #[derive(Clone, Debug, Default)]
 pub struct HostState {
     /// The ID in `/etc/machine-id`, if it is initialized.
@@ -97,8 +97,8 @@ impl Document {
         }
     }
 
-    /// Sets the member's name to `name` if the document sets none. The caller prefers the machine
-    /// ID for `name`, because it stays the same when the host is renamed.
+    /// Sets the member's name to `name` if the document sets none. `name` is normally the machine
+    /// ID, which stays the same when the host is renamed.
     fn set_default_member_name(&mut self, name: Option<&String>) {
         let etcd = &mut self.etcd;
         let is_named = etcd

@@ -1,4 +1,4 @@
-//! The paths that a plan writes, and path normalization.
+//! The paths of the files that `etcd-cloudinit` writes, and a function to normalize paths.
 
 /// The file to which the host's addresses are exported for other programs.
 pub const ENVIRONMENT: &str = "/etc/environment";
@@ -13,7 +13,8 @@ pub const FLANNEL_OPTIONS: &str = "/run/flannel/options.env";
 /// written.
 pub const HOOK_RECORD: &str = "/var/lib/etcd-cloudinit/hooks";
 
-/// The record of the hook files and templates written for `write_files`: a JSON object that maps paths to contents.
+/// The file that records which hook files and templates were written from the `write_files`
+/// section. It holds a JSON object that maps paths to contents.
 pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
 
 /// The directory from which `etcd-hooks.service` loads hooks.
@@ -23,8 +24,8 @@ pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 /// credential.
 pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
 
-/// The file that stores the digest of `DOCUMENT` each time that document is copied from the
-/// user-data. A mismatch reveals a local edit.
+/// The file that stores the digest of `DOCUMENT` as it was last copied from the user-data. If the
+/// digest no longer matches, `DOCUMENT` was edited on the host.
 pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
 
 /// The file that lists the services announced since boot, one per line.
@@ -40,7 +41,8 @@ pub(super) const CREDENTIAL_STORE: &str = "/etc/credstore/";
 pub(super) const OTHER_CREDENTIAL_STORES: [&str; 2] =
     ["/etc/credstore.encrypted/", "/run/credstore/"];
 
-/// The file with the name and digest of each credential that earlier runs wrote. It persists alongside the credentials.
+/// The file that records the name and digest of each credential written by earlier runs. Like the
+/// credentials, it survives reboots.
 pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 
 /// A marker file that exists while a run changes the host, so that the next run can detect an interruption.
@@ -54,7 +56,8 @@ pub fn variables(service: &str) -> String {
     format!("/run/systemd/system/{service}.d/20-cloudinit.conf")
 }
 
-/// Returns the path of the private file for a service's passwords, which must stay out of its world-readable drop-ins.
+/// Returns the path of the private file for a service's passwords. They cannot go into the
+/// service's drop-ins, which are world-readable.
 pub fn secrets(service: &str) -> String {
     format!("/run/etcd-cloudinit/{service}.env")
 }

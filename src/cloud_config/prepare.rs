@@ -1,4 +1,5 @@
-//! Turns the bytes of a document into a plan. This module does no I/O.
+//! Turns a raw cloud-config into a plan: the list of changes to make on the host. This module does
+//! no I/O.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,7 @@ pub struct Context {
     pub environment: Option<String>,
 }
 
-/// The result of preparing a document.
+/// The result of parsing and validating a cloud-config: a plan to apply, or nothing to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// There is nothing to apply, because the document is empty and came without metadata.

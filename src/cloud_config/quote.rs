@@ -3,8 +3,8 @@
 //! `Environment=` (see systemd.exec(5)) takes optionally quoted words with C escapes, and expands
 //! specifiers such as `%H`. `EnvironmentFile=` uses shell quoting, and expands no specifiers.
 
-/// Maximum length of an assignment `NAME=VALUE`, in bytes: the kernel does not pass on a longer one (execve(2),
-/// `MAX_ARG_STRLEN`), and the service would not start.
+/// Maximum length of an assignment `NAME=VALUE`, in bytes. This is the kernel's limit
+/// (`MAX_ARG_STRLEN` in execve(2)), so a service with a longer assignment would not start.
 const ASSIGNMENT_BYTES_MAX: usize = 128 * 1024 - 1;
 
 /// The reason why an environment variable cannot hold a value.

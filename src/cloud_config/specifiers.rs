@@ -56,9 +56,11 @@ pub(super) fn expand(
     }
 }
 
-/// Sets the member's `name` to the first name in `initial-cluster`, if `name` contains a specifier
-/// such as `%H`. `--validate` would otherwise expand the specifier for a placeholder host, which is
-/// not in `initial-cluster`.
+/// Replaces a `name` that contains a specifier, such as `%H`, with the first name in
+/// `initial-cluster`.
+///
+/// `--validate` needs this because it expands specifiers to a placeholder, which `initial-cluster`
+/// does not list.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list

@@ -1,11 +1,11 @@
-//! Substitution of the address variables `$private_ipv4`, `$public_ipv4`, `$private_ipv6` and `$public_ipv6`
-//! in the text of a document.
+//! Substitutes variables in the text of a cloud-config.
 //!
-//! A backslash escapes a variable: `\$private_ipv4` stands for `$private_ipv4`. Address variables need no word boundary,
-//! so `x$private_ipv4y` is substituted too. `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
+//! The address variables are `$private_ipv4`, `$public_ipv4`, `$private_ipv6` and `$public_ipv6`.
+//! They are replaced even inside a word, as in `x$private_ipv4y`. A backslash escapes them.
+//! `${private_ipv4}` and `$PRIVATE_IPV4` are not variables.
 //!
-//! `$hostname` is replaced only in specific settings, and never as the start of a longer name such as `$hostname_f`,
-//! because scripts in a document use such shell variables.
+//! `$hostname` is also a common shell variable in embedded scripts. It is therefore replaced only
+//! in specific settings, and never in a longer name such as `$hostname_f`.
 
 use twox_hash::XxHash3_64;
 
@@ -54,9 +54,10 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
     replaced
 }
 
-/// Replaces address variables such as `$private_ipv4`, and parses the result as YAML. If neither
-/// the result nor the original text parses, reports the original's errors, whose positions match
-/// the user's file.
+/// Replaces address variables such as `$private_ipv4` in `written`, and parses the result as YAML.
+///
+/// If `written` is invalid even without the substitution, reports the errors for the unsubstituted
+/// text, so that their positions match the user's file.
 pub(super) fn read_nodes(
     written: &str,
     addresses: &Addresses,
@@ -133,8 +134,8 @@ fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Returns the first unknown `$NAME` that remains in `value` after substitution. A known variable is not returned,
-/// because it remains only if the user escaped it.
+/// Returns the first `$NAME` in `value` that is not a known variable. Call this after substitution.
+/// Known variables are skipped, because any that remain were escaped on purpose.
 pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     value.match_indices('$').find_map(|(at, _)| {
         let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;
@@ -150,7 +151,8 @@ pub(super) fn unknown_hostname() -> String {
     format!("{UNKNOWN}hostname")
 }
 
-/// Returns the first address variable that [`substitute`] marked as unknown in `text`.
+/// Returns the first address variable in `text`, such as `$public_ipv4`, for which [`substitute`]
+/// had no value.
 pub fn find_unknown(text: &str) -> Option<Kind> {
     text.split(UNKNOWN).skip(1).find_map(|after| {
         let is_named = |kind: &Kind| after.starts_with(kind.name());

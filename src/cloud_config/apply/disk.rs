@@ -168,7 +168,8 @@ pub(super) fn check_writable(root: &Path, path: &str) -> io::Result<()> {
                 return Err(io::Error::other(message));
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => above = ancestor.parent(),
-            // Fail on other errors, such as a file in the path, because creating directories would not help.
+            // Fail on any other error, because creating directories would not fix it. An example is
+            // a path component that is a regular file.
             Err(error) => return Err(error),
         }
     }

@@ -38,7 +38,7 @@ pub enum Error {
     /// The link from a unit file to `/dev/null`, which masks the unit, cannot be created.
     #[error("cannot mask {unit}: {error}")]
     Mask {
-        /// The unit whose file could not be linked to `/dev/null`.
+        /// The unit's full name, such as `etcd.service`.
         unit: String,
         /// The error from linking the unit file to `/dev/null`.
         error: io::Error,

@@ -1,4 +1,4 @@
-//! Reads the current state of a host, and applies the parts of a plan to it in order.
+//! Reads the current state of a host, and carries out a cloud-config plan on that host.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -67,8 +67,9 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Takes an exclusive lock against other runs, waiting if necessary, and holds it until `self` is dropped.
-    /// Call this before reading the host's state. A dry run does not wait for the lock.
+    /// Takes the lock that excludes other runs of `etcd-cloudinit`, waiting if necessary. The lock
+    /// is held until `self` is dropped. Call this before reading the host's state. A dry run takes
+    /// no lock.
     ///
     /// # Errors
     ///
@@ -124,7 +125,6 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Reads the users and groups of the host.
     pub(super) fn accounts(&self) -> Accounts {
         let text = |path: &str| self.text(path).unwrap_or_default();
         Accounts::parse(
@@ -172,13 +172,14 @@ impl<'o> Host<'o> {
         .map(drop)
     }
 
-    /// Applies a plan.
+    /// Writes the files and runs the commands that `plan` lists.
     ///
     /// # Errors
     ///
-    /// - [`Error::Path`]: a file cannot be written; found before anything is changed.
-    /// - [`Error::Incomplete`]: some SSH keys, file owners or unit commands failed. The rest of the plan was applied.
-    /// - Any other [`Error`]: a step failed, and the following ones were not carried out.
+    /// - [`Error::Path`]: a file cannot be written. This is detected before anything is changed.
+    /// - [`Error::Incomplete`]: some SSH keys, file owners or unit commands failed. The rest of the
+    ///   plan was applied.
+    /// - Any other [`Error`]: a step failed, and the following steps were skipped.
     pub fn apply(&mut self, plan: &Plan) -> Result<(), Error> {
         for step in &plan.steps {
             self.check_step(step)?;
@@ -231,7 +232,8 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Queues the start of a unit that is not running, even if an earlier run has started it once.
+    /// Asks systemd to start `unit` if it is not running, even if an earlier run of
+    /// `etcd-cloudinit` has already started it. Does not wait for the start.
     pub(in crate::cloud_config) fn ensure_started(&mut self, unit: &str) -> Result<(), Error> {
         if self.is_running && systemd::is_active(unit) {
             return Ok(());
@@ -239,13 +241,17 @@ impl<'o> Host<'o> {
         self.run(&Command::new(["systemctl", "start", "--no-block", unit]))
     }
 
-    /// Returns whether systemd does not know `unit`. Always false in a dry run or with `--root`.
+    /// Returns whether systemd reports `unit` as not found. Always false in a dry run or with
+    /// `--root`.
     fn is_missing(&self, unit: &str) -> bool {
         self.mode == Mode::Host && systemd::is_missing(unit)
     }
 
-    /// Queries which units are active, enabled and queued. Call this after the files are written, because a unit that
-    /// started during the writes may have read its old files and need a restart.
+    /// Finds out which units are active or enabled, and which unit commands earlier runs have
+    /// queued.
+    ///
+    /// Call this after writing the files. A unit that starts during the writes may read the old
+    /// files, so it must be seen as active to get restarted.
     fn query_units(&self, plan: &Plan, changes: &mut Changes) {
         if !self.is_running {
             return;

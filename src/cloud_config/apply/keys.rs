@@ -26,7 +26,6 @@ const DIRECTORY: &str = ".ssh";
 /// The file in `.ssh` that lists a user's public keys.
 const KEYS: &str = "authorized_keys";
 
-/// An open handle to a user's `.ssh` directory.
 pub(super) struct SshDirectory {
     file: File,
     /// The directory's path, for error messages.
@@ -124,7 +123,8 @@ impl SshDirectory {
     /// The new file cannot be written or renamed, in which case the old file is kept. Also fails if
     /// the directory cannot be synced afterwards.
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
-        // Use the directory's descriptor rather than a path in /proc, which may not be mounted in a chroot.
+        // Use `unlinkat` and similar calls on the open directory. A `/proc/self/fd` path would fail
+        // in a chroot without `/proc`.
         let unlink = || unlinkat(&self.file, disk::TEMPORARY, UnlinkatFlags::NoRemoveDir);
         // Remove any temporary file that an interrupted run has left behind.
         match unlink() {
@@ -164,8 +164,9 @@ fn open_home(root: &Path, home: &str) -> io::Result<File> {
     File::open(disk::parent_of(&below)?)
 }
 
-/// Returns `current` with the missing keys appended, and the number of added keys, or `None` if no key is missing.
-/// The existing content is kept byte for byte.
+/// Appends the missing SSH keys to `current`, the content of an `authorized_keys` file. Returns the
+/// new content and the number of added keys, or `None` if no key is missing. The existing content
+/// is kept byte for byte.
 pub(super) fn add_missing(current: &[u8], keys: &[String]) -> Option<(Vec<u8>, usize)> {
     let is_missing = |key: &&String| {
         let mut lines = current.split(|byte| *byte == b'\n');

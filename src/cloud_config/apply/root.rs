@@ -17,11 +17,11 @@ pub(super) fn resolve_parent(root: &Path, path: &str) -> io::Result<PathBuf> {
     resolve_links(root, path, Last::Kept)
 }
 
-/// Resolves all components of `path` with `root` as `/`.
+/// Resolves all symbolic links in `path` as if `root` were `/`, as in a chroot.
 ///
 /// # Errors
 ///
-/// Too many symbolic links, as in a loop, or one that cannot be read.
+/// A link cannot be read, or there are too many links, as in a loop.
 pub(super) fn resolve(root: &Path, path: &str) -> io::Result<PathBuf> {
     resolve_links(root, path, Last::Followed)
 }

@@ -1,4 +1,4 @@
-//! Runs a command and waits for it.
+//! Runs the external commands of a cloud-config plan, such as `useradd` and `systemctl`.
 
 use std::io::Write;
 use std::process::Stdio;
@@ -24,8 +24,9 @@ pub(super) fn run(command: &Command) -> Result<(), Error> {
     }
 }
 
-/// Splits a `useradd` command in two: `useradd` without the password hash, and `chpasswd`, which
-/// reads the hash from stdin. Returns `None` if there is no password.
+/// Splits a `useradd` command in two, to keep the password hash out of the process list. Returns
+/// `useradd` without the hash, and a `chpasswd` that reads the hash from stdin. Returns `None` if
+/// there is no password.
 fn split_password(command: &Command) -> Option<(Command, Command)> {
     const LOCKED: &str = "*";
     let at = 1 + command.words.iter().position(|word| word == "--password")?;

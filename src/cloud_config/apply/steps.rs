@@ -13,7 +13,8 @@ use crate::host::target::{Missing, Target, open_target};
 use crate::util::plural::counted;
 
 impl Host<'_> {
-    /// Checks that the step's file can be written. An up-to-date file passes, even in a read-only directory.
+    /// Checks that the step can write its file. A file that is already up to date needs no write,
+    /// so its directory may be read-only.
     ///
     /// # Errors
     ///
@@ -108,11 +109,12 @@ impl Host<'_> {
         })
     }
 
-    /// Removes the [`INCOMPLETE`] marker file at the end of a run.
+    /// Removes the [`INCOMPLETE`] marker file, so that the next run knows that this run was not
+    /// interrupted.
     ///
     /// # Errors
     ///
-    /// [`Error::Remove`].
+    /// [`Error::Remove`]: the file cannot be removed.
     pub(super) fn remove_mark(&self) -> Result<(), Error> {
         let mark = self.target(INCOMPLETE)?.filter(|mark| disk::exists(mark));
         match mark {
@@ -206,8 +208,8 @@ impl Host<'_> {
         }
     }
 
-    /// Adds a user's missing SSH keys to `authorized_keys`. Returns whether the file ownership
-    /// could be set.
+    /// Adds a user's missing SSH keys to `authorized_keys`. Returns false if the keys were written,
+    /// but the user could not be made the owner of the file or its directory.
     fn write_keys(&mut self, holder: &KeyHolder) -> io::Result<bool> {
         let directory = keys::SshDirectory::open(&self.root, &holder.home)?;
         let current = match &directory {

@@ -44,13 +44,14 @@ fn query(verb: &str, unit: &str) -> io::Result<Output> {
         .output()
 }
 
-/// Returns whether a unit in this systemd state may have read its configuration already.
-/// `activating` includes a unit that is waiting for its next start attempt.
+/// Returns whether a unit in this systemd state may already have read its configuration. systemd
+/// also reports `activating` for a unit that is waiting to be restarted.
 fn has_read_files(state: &str) -> bool {
     matches!(state, "active" | "activating" | "reloading" | "refreshing")
 }
 
-/// Reads the `(verb, unit)` commands queued since boot. Malformed lines are skipped.
+/// Reads which `systemctl` commands earlier runs have queued since boot, as `(verb, unit)` pairs.
+/// Skips malformed lines.
 pub(super) fn load_queued(root: &Path) -> BTreeSet<(String, String)> {
     let text = fs::read_to_string(root.join(QUEUED)).unwrap_or_default();
     text.lines()

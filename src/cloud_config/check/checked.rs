@@ -14,13 +14,14 @@ pub struct Checked {
     pub hostname: Option<String>,
     /// The host name to write to `/etc/hosts`, or `None` to leave that file unchanged.
     pub hosts: Option<String>,
-    /// The users to create or change.
+    /// The validated items of `users`, including users that already exist on the host.
     pub users: Vec<User>,
     /// The users who get SSH keys.
     pub key_holders: Vec<KeyHolder>,
-    /// The files to write, each path once.
+    /// The validated items of `write_files`. If several items have the same path, only the last is
+    /// kept.
     pub files: Vec<File>,
-    /// The environment variables by service, such as `etcd.service`.
+    /// The environment variables of each service, keyed by unit name (such as `etcd.service`).
     pub environments: BTreeMap<&'static str, BTreeMap<String, String>>,
     /// The variables of flannel, which are written to a file of their own.
     pub flannel: BTreeMap<String, String>,

@@ -1,4 +1,5 @@
-//! Detects paths that several parts of a document write. As in coreos-cloudinit, the last write wins.
+//! Detects files that are written by more than one part of a document. As in coreos-cloudinit, the
+//! last write wins.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,8 @@ struct Writer {
     name: String,
 }
 
-/// Warns about each path that a later part of the document overwrites. Duplicates within `write_files` are not
-/// reported, because [`Checked`] keeps only the last of them.
+/// Warns if two parts of the cloud-config write the same file. Duplicates within `write_files` are
+/// not reported, because they have already been removed from `checked`.
 pub(super) fn check(document: &Document, checked: &Checked, report: &mut Report) {
     let writers = list_writers(document, checked);
     let last: BTreeMap<&str, &Writer> = writers

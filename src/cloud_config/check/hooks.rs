@@ -11,17 +11,17 @@ use crate::cloud_config::paths;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Position, Report, quoted};
 
-/// The hook files that applying a cloud-config writes and removes.
+/// The hook files to write and remove when a cloud-config is applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookChanges {
     /// The hook files to write, one for each hook in the document.
     pub write: Vec<HookFile>,
-    /// The hook files to remove, with their contents. An earlier run wrote them, but the document
-    /// no longer lists them.
+    /// The hook files to remove, with their contents. An earlier run of `etcd-cloudinit` wrote
+    /// them, but the cloud-config no longer lists them.
     pub remove: Vec<HookFile>,
     /// Whether the host has hook files other than those in `remove`.
     pub has_others: bool,
-    /// Whether an earlier run has recorded the hooks that it wrote.
+    /// Whether an earlier run of `etcd-cloudinit` left a list of the hook files that it wrote.
     pub has_record: bool,
 }
 

@@ -180,8 +180,8 @@ pub(super) fn check(units: &[document::Unit], report: &mut Report) -> Vec<Unit> 
     checked.into_iter().map(|(unit, _)| unit).collect()
 }
 
-/// Warns of a unit that is listed more than once. All of its items are applied, but the duplication
-/// is probably a mistake.
+/// Warns about a unit that is listed more than once. Every entry is still applied, but the
+/// duplicate is probably a mistake.
 fn report_duplicates(checked: &[(Unit, &document::Unit)], report: &mut Report) {
     let mut lines: BTreeMap<&str, usize> = BTreeMap::new();
     for (unit, written) in checked {

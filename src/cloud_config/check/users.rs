@@ -59,7 +59,8 @@ pub(super) fn check(
     checked
 }
 
-/// Reports groups that useradd(8) would reject because they neither exist nor are created with an earlier user.
+/// Reports the groups of `user` that useradd(8) would reject as unknown. A group must already
+/// exist, or be created for an earlier user in the document.
 fn check_groups(user: &User, before: &[User], accounts: &Accounts, report: &mut Report) {
     // Skip an existing user, because its groups are not changed. Also skip the check if the host's
     // groups are unknown, as with `--validate`.

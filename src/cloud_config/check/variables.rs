@@ -37,7 +37,8 @@ pub(super) fn environments(
         }
     }
 
-    // Pass the reboot window on even if it is invalid, because without a window the host could reboot at any time.
+    // Copy locksmith's reboot window to `etcd-reboot.service`. Copy even an invalid window, because
+    // without one the host could reboot at any time.
     let mut window = environments
         .get("locksmithd.service")
         .cloned()
@@ -104,7 +105,8 @@ fn note_missing_join_auth(document: &Document, report: &mut Report) {
     }
 }
 
-/// Reports the values that would prevent etcd from starting, using etcd's own messages. The values are not changed.
+/// Reports the option values that would prevent etcd from starting, with the messages that the
+/// daemon would print. Leaves the values unchanged.
 fn check_etcd(document: &Document, report: &mut Report) {
     let etcd = &document.etcd;
     let lookup = |name: &str| etcd.values.get(name).map(|variable| variable.value.clone());

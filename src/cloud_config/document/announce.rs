@@ -14,13 +14,14 @@ use super::Variables;
 pub(crate) struct Announcement {
     /// The position of the item's first line in the document.
     pub(crate) position: Position,
-    /// The service to announce.
+    /// The name of the systemd unit whose service is announced.
     pub(crate) unit: Option<Located<String>>,
     /// The item's settings, as environment variables for `etcdctl announce`.
     pub(crate) variables: Variables,
 }
 
-/// Parses an item. Any invalid key or value is an error, because ignoring a health check could announce a broken service.
+/// Parses an item of `coreos.announce`. Any invalid setting is an error, because ignoring a
+/// mistyped health check could announce a broken service.
 pub(super) fn parse(node: &Node, report: &mut Report) -> Option<Announcement> {
     const WHAT: &str = "an item of coreos.announce";
     let position = node.position.without_column();

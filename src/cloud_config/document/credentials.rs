@@ -16,11 +16,12 @@ use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 /// The text of each credential, by name.
 pub(in crate::cloud_config) type Credentials = BTreeMap<&'static str, Located<String>>;
 
-/// The keys of `coreos.etcd` that become credentials instead of environment variables.
+/// The settings of `coreos.etcd` that are written as systemd credentials instead of environment
+/// variables.
 pub(super) const KEYS: [&str; 2] = ["secret", "join_token"];
 
-/// Reads `secret` or `join-token` into `credentials`. An invalid value is stored too, so that the
-/// daemon refuses to start and its status shows why.
+/// Reads `secret` or `join-token` into `credentials`. Stores even an invalid value, so that the
+/// daemon refuses to start and reports the reason in its status.
 pub(super) fn read_secret(entry: &Entry<'_>, credentials: &mut Credentials, report: &mut Report) {
     let what = format!("coreos.etcd.{}", entry.written);
     let is_secret = entry.name == "secret";
@@ -105,7 +106,8 @@ pub(super) fn check(document: &Document, report: &mut Report) {
     warn_if_unused(document, report);
 }
 
-/// Warns about a credential whose required option is missing. This is not an error, because the image may set the option.
+/// Warns about a credential that has no effect without another option, such as `join-token` without
+/// `proxy`. This is only a warning, because the OS image may set that option.
 fn warn_if_unused(document: &Document, report: &mut Report) {
     for (credential, variable, message) in [
         (

@@ -8,7 +8,8 @@ use crate::cloud_config::report::{Position, Report, quoted};
 use crate::config::etcd2::HONOURED;
 use crate::config::values::initial_cluster::{InitialCluster, split_members};
 
-/// The etcd 2 options that map directly to a variable, as (option, variable, type).
+/// The etcd 2 options that map directly to one of the daemon's environment variables, as (option,
+/// variable, type).
 const SAME: &[(&str, &str, Kind)] = &[
     ("ca_file", "ETCD_CA_FILE", Kind::Text),
     ("cert_file", "ETCD_CERT_FILE", Kind::Text),
@@ -69,7 +70,7 @@ const CLIENT_PORT: &str = ":4001";
 /// The default peer port of etcd 0.4.
 const PEER_PORT: &str = ":7001";
 
-/// The value and position of each option, by option name.
+/// The value of each option and its position in the document, by option name.
 type Values = BTreeMap<String, (String, Position)>;
 
 /// Translates the `coreos.etcd2` section into `variables`.
@@ -166,7 +167,8 @@ fn set_authorities(values: &Values, variables: &mut Variables, report: &mut Repo
         let demand = find("client_cert_auth").filter(|(value, _)| !is_off(value));
         match (find("ca_file"), find("trusted_ca_file"), demand) {
             (Some(_), Some(trusted), _) => set("trusted_ca_file", trusted),
-            // Ignore the CA, because etcd 2 requires client certificates only with `client-cert-auth`.
+            // Ignore the client port's `trusted-ca-file`, because etcd 2 checks client certificates
+            // only if `client-cert-auth` is also set.
             (None, Some((_, position)), None) if port.is_empty() => {
                 report.note(
                     *position,
@@ -229,7 +231,8 @@ fn set_addresses(values: &Values, variables: &mut Variables) {
     }
 }
 
-/// Returns the address of the first URL with `port`, falling back to the first URL in the list.
+/// Returns the address of the first URL that uses `port`. If none does, returns the address of the
+/// first URL.
 fn choose(urls: &str, port: &str) -> String {
     let mut addresses = urls.split(',').map(to_address);
     let first = addresses.clone().next().unwrap_or_default();
@@ -302,7 +305,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
         }
     };
 
-    // If a member has several URLs, pick the URL that it will advertise, by the same rule as `set_addresses`.
+    // If a member has several peer URLs, pick one in the same way as `set_addresses`, so that it
+    // matches the URL that the member advertises.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {

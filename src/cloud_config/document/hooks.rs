@@ -1,7 +1,8 @@
-//! `coreos.exec-watch`: commands to run when a key changes.
+//! Parses `coreos.exec-watch`, which defines hooks in a cloud-config.
 //!
-//! The schema is that of hook files. A cloud-config is more lenient (YAML 1.1, `_` for `-`, merge keys, unknown keys
-//! ignored), so each hook is normalized to the syntax of a hook file before it is validated.
+//! The items have the same schema as hook files, but a more lenient syntax. They may use YAML 1.1,
+//! merge keys and `_` in place of `-`, and unknown keys are ignored. Each item is therefore
+//! normalized to hook file syntax before validation.
 
 use crate::agent::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 use crate::util::nearest::nearest;
@@ -25,7 +26,7 @@ pub struct Hook {
 /// The value of one key of a hook file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Setting {
-    /// A setting that is on or off.
+    /// The value of a flag, as in `recursive: true`.
     Bool(bool),
     /// A single string, such as a key or a shell command.
     Text(String),
@@ -166,9 +167,9 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // Pass an unquoted mode without a leading zero, such as `644`, on as a number, so that
-            // the hook's schema rejects it. YAML reads it as decimal, although a file mode is
-            // octal.
+            // Treat an unquoted mode such as `644`, which has no leading zero, as a number. The
+            // hook's schema then rejects it. That is intended, because YAML reads `644` as decimal
+            // while file modes are octal.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);

@@ -6,7 +6,8 @@ use crate::cloud_config::report::{Report, quoted};
 use crate::config::sources::protection::{self, is_security_key};
 use crate::util::nearest::nearest;
 
-/// Reports the security settings that appear in the YAML tree `root` but were not parsed into `document`.
+/// Reports security settings that would be silently ignored: they appear somewhere in the YAML tree
+/// `root`, but were not parsed into `document`.
 pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     let top = root.quiet_entries();
     let coreos = top.iter().filter(|entry| entry.name == "coreos");
@@ -48,7 +49,8 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
             continue;
         }
 
-        // Skip top-level mappings other than `etcd-roles`, because they are sections of other tools.
+        // Look for etcd options that were put at the top level by mistake. Skip `proxy`, and any
+        // mapping except `etcd-roles`, because they may belong to other tools.
         let may_be_option = !entry.value.is_map() && entry.name != "proxy";
         if may_be_option || entry.name == "etcd_roles" {
             search.check_key(entry);
@@ -60,10 +62,11 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     }
 }
 
-/// Returns whether the top-level `entry` serves as a YAML anchor for the value of `later`.
+/// Returns whether the top-level `entry` appears to define a YAML anchor that `later` refers to.
 fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
     let is_same = match entry.value.scalar() {
-        // Compare positions, because the parser gives an alias the position of its anchor.
+        // Detect an alias by its position, because the parser gives an alias the same position as
+        // its anchor.
         Some(_) => later.value.position == entry.value.position,
         None => entry.name == later.name,
     };
@@ -77,7 +80,8 @@ struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Searches the sections of other tools for a misplaced `coreos`, `etcd` or `etcd2` section.
+    /// Searches the cloud-config sections that belong to other tools, such as cloud-init, for a
+    /// `coreos`, `etcd` or `etcd2` section that was nested there by mistake.
     fn search_foreign(&mut self, node: &Node, is_top: bool) {
         let entries = node.nested_entries();
         let is_coreos =
@@ -108,8 +112,9 @@ impl Search<'_> {
         match section.name.as_str() {
             // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
-            // Search `etcd2` too: it is ignored if `coreos.etcd` exists, so its security settings
-            // would be lost. `refuse_ignored_tls` checks the certificate options separately.
+            // Check `coreos.etcd2` for security settings, because the section is ignored if
+            // `coreos.etcd` exists. Its certificate options are checked by `refuse_ignored_tls`
+            // instead.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {
@@ -174,7 +179,8 @@ impl Search<'_> {
     }
 }
 
-/// Reports each string in `coreos.units` that sets a security variable of etcd but would not be written to any file.
+/// Reports an error for each security setting of etcd in `coreos.units` that would be silently
+/// ignored. A setting is ignored if it is not in the `content` of a named unit or drop-in.
 pub(super) fn check_units(node: &Node, document: &Document, report: &mut Report) {
     let named_units = document.units.iter().filter(|unit| unit.name.is_some());
     let mut contents = named_units.flat_map(|unit| {

@@ -48,7 +48,8 @@ pub struct Document {
     /// The paths in `write_files` that cloud-init is expected to write. Empty unless `--sections`
     /// excludes `write_files`.
     pub(super) foreign_files: Vec<Located<String>>,
-    /// The daemon's variables, from `coreos.etcd` or translated from `coreos.etcd2`.
+    /// The environment variables of `etcd.service`, taken from `coreos.etcd` or translated from
+    /// `coreos.etcd2`.
     pub etcd: Variables,
     /// The variables from `coreos.etcd2`, held here until parsing shows whether `coreos.etcd` overrides them.
     pub(super) etcd2: Variables,

@@ -17,7 +17,8 @@ use crate::util::nearest::nearest;
 pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
     let mut is_of_etcd = false;
     for item in list_items(root) {
-        // Treat an item without a path as part of the previous item, because a stray `-` may have split them.
+        // Treat an item without a path as part of the previous item, because a stray `-` may have
+        // split one YAML list item in two.
         let path = find_path(item);
         is_of_etcd = path
             .as_ref()
@@ -62,8 +63,8 @@ pub(in crate::cloud_config) fn check_written(
     let is_worker =
         option("ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
 
-    // Skip the check unless the host has booted. During validation or an image build, cloud-init
-    // has not written the files yet.
+    // Run the check only on a booted host. During validation or an image build, the files would
+    // seem to be missing, because cloud-init has not written them yet.
     let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
     if has_data || is_worker || !is_booted {
         return;
@@ -95,7 +96,7 @@ pub(super) fn list_paths(root: &Node) -> Vec<Located<String>> {
     list_items(root).into_iter().filter_map(find_path).collect()
 }
 
-/// Returns the items of `write_files`.
+/// Returns the document's `write_files` items as raw YAML nodes, without reporting any errors.
 pub(in crate::cloud_config) fn list_items(root: &Node) -> Vec<&Node> {
     let sections = root
         .quiet_entries()
@@ -173,8 +174,8 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
     }
 }
 
-/// Returns the path of the etcd configuration or credential file that the `path` entry refers to,
-/// if any. A credential's path is recognized even with one typo.
+/// Checks whether `entry` is a `path` setting that names one of etcd's configuration or credential
+/// files, and returns that file's correct path. Tolerates one typo in a credential's path.
 fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,
@@ -200,9 +201,8 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // Accept a slightly different path if it also appears after a colon, as in
-    // `LoadCredential=NAME:PATH`. A drop-in probably loads the credential from there, so it is no
-    // typo.
+    // Do not treat a near match as a typo if the document also has that path after a colon, as in
+    // `LoadCredential=NAME:PATH`. A drop-in probably loads the credential from there.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

@@ -11,7 +11,8 @@ use crate::config::sources::protection::{self, is_security_key};
 use crate::config::table::{ETCD_OPTIONS, Form, OptionSpec, Section};
 use crate::util::redact;
 
-/// An environment variable of a service.
+/// The value that a cloud-config gives to one environment variable of a service, and where the
+/// document sets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Variable {
     /// The value to assign, not yet quoted for systemd.
@@ -44,7 +45,7 @@ pub(super) enum Kind {
     Milliseconds,
 }
 
-/// A key of `coreos.etcd`.
+/// An option that the `coreos.etcd` section accepts, with the environment variable that it sets.
 struct EtcdOption {
     key: String,
     variable: String,

@@ -1,7 +1,8 @@
 //! Checks that `--join` would not abandon data that this host already stores.
 //!
-//! The daemon never discards keys by itself, but it would detect the conflict only after its restart. It would then fail to
-//! start or remain in its old cluster, although `--join` had already reported success.
+//! Without this check, `--join` would report success, and the problem would appear only when the
+//! daemon restarts. The daemon never discards its keys, so it would either fail to start or stay in
+//! its old cluster.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -143,8 +144,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // A single-member cluster keeps its data only if the other hosts join it. So require this host
-    // to be the founder of the new cluster, which is the listed host with the lowest address.
+    // If this host is a single-member cluster, its data survives only if the other hosts join it.
+    // The listed host with the lowest address founds the new cluster, so require that to be this
+    // host.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
@@ -154,8 +156,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
         return !is_founder;
     }
 
-    // Accept unchanged options without comparing addresses. They may identify the cluster by a discovery token or DNS name,
-    // and neither appears in the stored member list.
+    // If the cluster options are unchanged, assume that they still name the same cluster. Comparing
+    // addresses would fail for a discovery token or a DNS name, which the stored member list does
+    // not contain.
     let is_unchanged = CLUSTER_OPTIONS
         .iter()
         .all(|name| get(current, name) == get(next, name));

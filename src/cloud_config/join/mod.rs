@@ -1,7 +1,9 @@
-//! `etcd-cloudinit --join`: brings a running server into a fleet.
+//! `etcd-cloudinit --join`: adds an already running server to a fleet.
 //!
-//! A join is an ordinary run with two additions. It refuses a document that would not take effect on this host, and it keeps
-//! the document where `etcd-cloudinit.service` finds it at each boot.
+//! A join applies a cloud-config as usual, with two additions:
+//!
+//! - It refuses a cloud-config that would not take effect on this host.
+//! - It saves the cloud-config where `etcd-cloudinit.service` finds it at each boot.
 
 mod data;
 
@@ -38,14 +40,16 @@ pub(super) enum Refusal {
     Data(#[from] data::Conflict),
 }
 
-/// Checks that the host below `root` can run etcd with the options of a document.
+/// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
+/// the root of the host's file system.
 pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Result<(), Refusal> {
     if wanted.is_empty() {
         return Err(Refusal::NoOptions);
     }
 
-    // Refuse invalid etcd options, because the operator is there to see the error. This is stricter
-    // than a run at boot, which writes invalid options so that etcd reports them.
+    // Refuse invalid etcd options, because a join is interactive and the operator will see the
+    // error. At boot, invalid options are written anyway, so that the daemon fails and its status
+    // shows why.
     let findings = report.findings();
     if findings
         .iter()
@@ -74,7 +78,8 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
     Ok(data::check(root, &service.values, &next)?)
 }
 
-/// Adds the steps that make later boots apply the same document.
+/// Adds steps to `plan` that save the cloud-config in `user_data` on the host, and reapply it at
+/// every boot.
 pub(super) fn keep_document(plan: &mut Plan, user_data: &[u8]) -> Result<(), Refusal> {
     let content = match embedded::extract(user_data) {
         Some(document) if document.has_rival => return Err(Refusal::TwoSections),

@@ -17,8 +17,12 @@ use crate::config::validate::proxy::parse_mode;
 const SERVICE: &str = "etcd.service";
 
 impl Plan {
-    /// Writes the credentials that are missing or have changed in the document, and removes those that the document has dropped.
-    /// A credential that an operator has replaced is kept, unless the document gives it a new value.
+    /// Plans the changes to the systemd credential files. Writes a credential if its file is
+    /// missing or its value in the document has changed. Removes a credential that is no longer in
+    /// the document.
+    ///
+    /// Keeps a file that an operator has replaced, unless the document gives the credential a new
+    /// value.
     pub(in crate::cloud_config) fn add_credentials(
         &mut self,
         document: &Document,
@@ -113,7 +117,7 @@ impl Plan {
         self.write_private(DOCUMENT.to_owned(), text, Notify::Nothing);
     }
 
-    /// Writes a file that only root can read.
+    /// Adds a step that writes a file which only root can read.
     pub(super) fn write_private(&mut self, path: String, text: &str, notify: Notify) {
         self.steps.push(Step::Write(File {
             path,
@@ -125,11 +129,12 @@ impl Plan {
     }
 }
 
-/// Returns `Some` if the credential `name` must be removed, and `None` if it must be kept. The
-/// position is the place in `coreos.etcd` at which to report any warning about the removal.
+/// Decides whether to remove the credential `name` from the host. If so, returns the document
+/// position at which to report a warning about the removal.
 ///
-/// A document without `coreos.etcd` removes nothing. A member keeps its secret, because an operator
-/// may take the secret out of the user-data after the first boot.
+/// A credential is removed if the document has `coreos.etcd` but omits the credential. The
+/// exception is a member's peer secret, which an operator may delete from the user-data after the
+/// first boot.
 fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");

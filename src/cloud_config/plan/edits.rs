@@ -1,4 +1,5 @@
-//! Keeps a run from silently overwriting hook files and templates that were edited on the host.
+//! Keeps `etcd-cloudinit` from silently overwriting hook files and templates that were edited on
+//! the host.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -60,9 +61,11 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // Keep the local edit if the document's version of the file has not changed. Also
-                // keep a `write_files` file with no recorded content, because releases older than
-                // 0.3.0 did not record what they wrote.
+                // The file was edited on this host. Keep the edit in two cases:
+                //
+                // - The document's version of the file is unchanged since it was last written.
+                // - The file comes from `write_files`, and there is no record of what was written.
+                //   Releases older than 0.3.0 kept none.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

@@ -7,7 +7,7 @@ use crate::cloud_config::document::FLANNEL;
 use crate::cloud_config::paths::{FLANNEL_OPTIONS, HOSTS};
 use crate::cloud_config::quote;
 
-/// The service that reads the options of flannel.
+/// The systemd unit that reads the options file generated from `coreos.flannel`.
 pub(super) const FLANNELD: &str = "flanneld.service";
 
 impl Plan {

@@ -88,7 +88,8 @@ impl Plan {
                 self.keep_hook_service_running(document);
             }
             HooksFrom::Absent | HooksFrom::Empty(_) if is_generated => {
-                // Remove the generated file before all other steps, because `write_files` may write the same path.
+                // Remove the generated file first, because a later `write_files` step may write a
+                // new file at the same path.
                 let notify = Notify::Nothing;
                 self.steps.insert(0, Step::Remove { path, notify });
             }

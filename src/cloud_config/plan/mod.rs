@@ -66,11 +66,11 @@ pub(super) fn plan_with(
     plan
 }
 
-/// Removes all but the last write of each path. Otherwise each run would change the file and change
-/// it back.
+/// Keeps only the last write of each path, so that a repeated run does not change a file and then
+/// change it back.
 ///
-/// `HOOK_RECORD` is deliberately written both before and after the hook files, so that an
-/// interrupted run leaves no hook file unrecorded.
+/// `HOOK_RECORD`, the list of generated hooks, is exempt. It is written both before and after the
+/// hook files, so that it stays complete if the run is interrupted.
 fn keep_last_writes(plan: &mut Plan) {
     let mut later: BTreeSet<String> = BTreeSet::new();
     let mut kept = Vec::new();

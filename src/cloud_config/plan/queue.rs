@@ -20,7 +20,8 @@ pub struct Changes {
     pub active: BTreeSet<String>,
     /// Units that systemd reports as enabled. They are enabled again only if their files changed.
     pub enabled: BTreeSet<String>,
-    /// The `(verb, unit)` commands that earlier runs queued since boot.
+    /// The systemctl commands that earlier runs of `etcd-cloudinit` have queued since boot, as
+    /// `(verb, unit)`.
     pub queued: BTreeSet<(String, String)>,
 }
 
@@ -49,8 +50,9 @@ impl Changes {
 pub struct Remaining {
     /// The commands, in order.
     pub commands: Vec<Command>,
-    /// The systemctl commands to record as queued since boot, as `(verb, unit)`. Each comes with
-    /// its index in `commands`, or with `None` if an earlier run already queued it.
+    /// The `(verb, unit)` pairs to save, so that later runs know which systemctl commands were
+    /// issued since boot. Each pair has its index in `commands`, or `None` if an earlier run issued
+    /// it.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 
@@ -66,9 +68,10 @@ impl Remaining {
 
 /// Returns the systemctl commands that enable, start, stop and restart units, in order.
 ///
-/// The commands do not wait for their systemd jobs, because systemd orders this program before the
-/// units that it starts. A running unit whose files changed is restarted instead of started. A
-/// command that an earlier run has issued is repeated only if the unit's files changed.
+/// - Starts, stops and restarts use `--no-block`. Waiting could deadlock, because systemd starts
+///   the units only after this program has finished.
+/// - A running unit whose files changed is restarted instead of started.
+/// - A command that an earlier run has issued is repeated only if the unit's files changed.
 pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     let mut commands = Vec::new();
     let mut reload = changes.reload;

@@ -3,7 +3,7 @@
 use crate::cloud_config::accounts::Owner;
 use crate::cloud_config::check::{KeyHolder, MODE, Verb};
 
-/// An external command, such as useradd(8), that is run to apply a document.
+/// An external command, such as useradd(8), that is run to apply a cloud-config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The program, followed by its arguments.
@@ -29,7 +29,7 @@ impl Command {
     }
 }
 
-/// A file to write.
+/// A file that applying the cloud-config creates or replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     /// The absolute path of the file.
@@ -157,8 +157,8 @@ impl Plan {
         });
     }
 
-    /// Plans a restart of `unit` in case it is running and its files change. Does nothing if the
-    /// cloud-config lists the unit itself.
+    /// Plans to restart `unit` if it is running and this run changes its files. Does nothing if the
+    /// unit is already queued, for example because `coreos.units` lists it.
     pub(super) fn restart_if_changed(&mut self, unit: &str) {
         self.queue_unless_listed(String::from(unit), None);
     }

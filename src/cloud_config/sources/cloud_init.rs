@@ -15,12 +15,16 @@ use crate::cloud_config::scalar::decode_base64;
 /// The directory where cloud-init stores the user-data of this boot.
 const DIRECTORY: &str = "var/lib/cloud/instance";
 
-/// Loads the original user-data, or cloud-init's merged cloud-config if the original has another format, such as
-/// multipart MIME. The result has no document if the user-data contains no cloud-config.
+/// Loads the cloud-config from the user-data that cloud-init has stored.
+///
+/// If the user-data has another format, such as multipart MIME, loads the cloud-config that
+/// cloud-init has merged from its parts. If there is no cloud-config at all, the result has no
+/// document.
 ///
 /// # Errors
 ///
-/// - [`SourceError::Read`]: a file cannot be read, or cloud-init dropped the embedded document when it merged the user-data.
+/// - [`SourceError::Read`]: a file cannot be read, or cloud-init's merge dropped the `write_files`
+///   item that holds oxetcd's cloud-config.
 /// - [`SourceError::NoUserData`]: cloud-init has stored no user-data.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = root.join(DIRECTORY);
@@ -77,11 +81,11 @@ fn is_meant_as_document(given: &[u8]) -> bool {
     form::is_cloud_config(text) || has_item(text) || lines.any(|line| line.starts_with(b"coreos:"))
 }
 
-/// Returns whether the original user-data `given` (a template or MIME message) embeds a
-/// cloud-config that is missing from cloud-init's `merged` output.
+/// Returns whether cloud-init has dropped the `write_files` item that holds oxetcd's cloud-config.
+/// `given` is the original user-data, and `merged` is cloud-init's output.
 ///
-/// That happens if cloud-init skips a part that is not valid YAML, or if a later part's
-/// `write_files` replaces an earlier part's.
+/// The item is dropped if its MIME part is not valid YAML, or if a later part replaces the
+/// `write_files` list.
 fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
     let unpacked = form::gunzip(given, form::DOCUMENT_BYTES_MAX);
     let text = String::from_utf8_lossy(unpacked.as_deref().unwrap_or(given)).replace('\r', "");
@@ -95,7 +99,9 @@ fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
         && (has_item(text.as_bytes()) || parts.any(|part| has_item(&part)))
 }
 
-/// Returns whether `text` has a `path:` line for [`DOCUMENT`]. Scripts, and lines after a Jinja `if`, are ignored.
+/// Returns whether `text` appears to have a `write_files` item with the path [`DOCUMENT`]. Returns
+/// false for a script. Stops searching at the first Jinja `if`, because later lines may be
+/// conditional.
 fn has_item(text: &[u8]) -> bool {
     let lines = text
         .split(|byte| *byte == b'\n')

@@ -13,11 +13,11 @@ use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
 
-/// Loads the document from the systemd credential, or from cloud-init's user-data if the credential
-/// is missing.
+/// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
+/// credential is missing.
 ///
-/// The user-data is also preferred if the credential is an unedited copy of the document embedded
-/// in it. Such a copy may be stale, or may have been truncated by a typo.
+/// If the credential was copied from the user-data and has not been edited since, loads the
+/// user-data instead. The copy may be stale, or a typo in the user-data may have cut it short.
 ///
 /// # Errors
 ///
@@ -64,8 +64,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 /// Returns whether the user-data configures etcd in exactly one place: a top-level `coreos`
 /// section, or a document embedded in `write_files`.
 ///
-/// Returns false if an operator has cleared the user-data, so that the host keeps its stored
-/// document.
+/// Empty user-data gives false. A host therefore keeps its stored document if an operator clears
+/// the user-data.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {
@@ -73,7 +73,7 @@ fn has_one_document(user_data: &Loaded) -> bool {
     }
 
     let text = String::from_utf8_lossy(bytes);
-    // Also return true if the document seems to be embedded in a malformed `write_files` item. The
-    // user-data is then parsed, which reports the mistake.
+    // Also accept user-data that seems to embed the document in a malformed `write_files` item, so
+    // that the parser runs and reports the mistake.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

@@ -18,7 +18,8 @@ pub struct Loaded {
     pub bytes: Option<Vec<u8>>,
     /// The host name and SSH keys that the cloud provider supplied with the document.
     pub metadata: Metadata,
-    /// The IP addresses that came with the document. A config drive's addresses override those in environment variables.
+    /// The host's IP addresses, as supplied by the document's source. Addresses from a config drive
+    /// take precedence over environment variables such as `COREOS_PRIVATE_IPV4`.
     pub addresses: Addresses,
     /// Whether the document is cloud-init's user-data. If so, formats other than cloud-config are left to cloud-init.
     pub shared: bool,

@@ -82,8 +82,8 @@ fn attributes(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Reads a JSON file. Returns JSON null if the file is missing, or if it is empty, as some cloud
-/// providers leave it.
+/// Reads a JSON file. Returns JSON null if the file is missing or empty. Some cloud providers
+/// supply an empty file.
 pub(super) fn read_json(path: &Path) -> Result<Value, SourceError> {
     let Some(bytes) = read_if_exists(path)?.filter(|bytes| !bytes.is_empty()) else {
         return Ok(Value::Null);
@@ -170,7 +170,8 @@ pub(super) fn from_network_data(data: &Value) -> Addresses {
     Addresses::from_list(interfaces::rank(&listed).iter().map(|entry| entry.address))
 }
 
-/// Returns the addresses in a file of Afterburn, with lines such as `AFTERBURN_GCP_IP_LOCAL_0=10.128.0.2`.
+/// Parses the addresses from the metadata file that Afterburn, CoreOS's cloud agent, writes. Its
+/// lines look like `AFTERBURN_GCP_IP_LOCAL_0=10.128.0.2`.
 pub(crate) fn from_afterburn(text: &str) -> Addresses {
     let mut addresses = Addresses::default();
     for (name, value) in crate::util::environment_file::assignments(text) {

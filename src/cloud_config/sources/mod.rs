@@ -1,4 +1,5 @@
-//! Loads the document and its metadata from the selected source.
+//! Loads the cloud-config document and the host's metadata from the selected source, such as a URL
+//! or a config drive.
 
 mod cloud_init;
 mod config_drive;
@@ -33,11 +34,12 @@ pub enum Source {
 }
 
 impl Source {
-    /// Loads the document. Files of the host are read below `root`.
+    /// Loads the cloud-config document. System paths are resolved below `root`.
     ///
     /// # Errors
     ///
-    /// - [`SourceError::Read`], [`SourceError::Json`]: a file cannot be read, or metadata is not JSON.
+    /// - [`SourceError::Read`], [`SourceError::Json`]: a file cannot be read, or metadata is not
+    ///   JSON.
     /// - [`SourceError::NoUserData`]: cloud-init has stored no user-data.
     /// - [`SourceError::Scheme`], [`SourceError::Credentials`], [`SourceError::Character`],
     ///   [`SourceError::Address`]: the URL cannot be used.

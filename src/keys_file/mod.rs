@@ -31,7 +31,7 @@ const SIZE_MAX: u64 = 8 * MIB;
 pub(crate) struct KeysFile {
     /// The keyspace (v2 or v3) that the file selects with `api`, if any.
     pub(crate) api: Option<Api>,
-    /// Whether the file has `secret: true`, so that no command may print its values.
+    /// Whether the file has `secret: true`, which forbids commands to print its values.
     pub(crate) is_secret: bool,
     /// The name under which the cluster records the file as the owner of its keys.
     owner: String,
@@ -81,7 +81,7 @@ impl KeysFile {
         }
     }
 
-    /// Returns the keys with their values, sorted.
+    /// Returns the key-value pairs, sorted by key.
     pub(crate) fn values(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.keys
             .iter()
@@ -125,7 +125,8 @@ impl KeysFile {
         })
     }
 
-    /// Returns the line that defines `key` or, if the file lacks that key, the line of the prefix that contains it.
+    /// Returns the number of the line that defines `key`. If the file does not define `key`,
+    /// returns the line that declares a prefix of `key`.
     pub(crate) fn find_line(&self, key: &str) -> Option<usize> {
         let of_prefix = || {
             list_parents(key)
@@ -154,8 +155,10 @@ fn is_json(path: &Path, text: &str) -> bool {
     }
 }
 
-/// Returns the canonical directory that contains `path`, or `None` for a stream such as a pipe. For a symlink, returns the
-/// link's directory and not the target's, so that the link's author cannot choose what `!file` may read.
+/// Returns the canonical directory that contains `path`, or `None` for a stream such as a pipe.
+///
+/// The `!file` tag may read only files in this directory. For a symlink, it is therefore the link's
+/// directory and not the target's, so that a link cannot open up another directory.
 fn find_directory(path: &Path) -> Option<PathBuf> {
     let directory = std::path::absolute(path)
         .ok()?

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::fleet::history::FILE_BYTES_MAX;
 use crate::util::user_file::{self, MIB};
 
-/// Returns the owner name of a keys file: `REPOSITORY/PATH` inside a git repository, and `DIRECTORY/FILE` elsewhere.
+/// Returns the name under which the cluster records a keys file as the owner of its keys. It is
+/// `REPOSITORY/PATH` inside a git repository, and `DIRECTORY/FILE` elsewhere.
 pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
     let root = directory
         .ancestors()
@@ -25,8 +26,8 @@ pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
     name[name.ceil_char_boundary(name.len().saturating_sub(FILE_BYTES_MAX))..].to_owned()
 }
 
-/// Returns the repository name that `git clone` would derive from the origin URL, or from the checkout's path if there is
-/// no origin. Reads git's files directly, because CI may not have `git` installed.
+/// Returns the repository's name, taken from the origin URL as `git clone` does. Without an origin,
+/// uses the checkout's path. Reads git's files directly, because CI may not have `git` installed.
 fn name_repository(root: &Path) -> Option<String> {
     let read = |path: &Path| user_file::read(path, MIB).ok();
     let mut git = root.join(".git");

@@ -298,8 +298,8 @@ impl KeysParser<'_> {
         }
     }
 
-    /// Appends `node` to `json` as compact JSON. Does not convert it to a `serde_json::Value`, in
-    /// order to preserve the order of object keys and the exact digits of numbers.
+    /// Appends `node` to `json` as compact JSON. Avoids `serde_json::Value`, which would lose the
+    /// order of object keys and the exact digits of numbers.
     fn write_json(&self, key: &str, node: &Node, json: &mut String) -> Result<(), KeysFileError> {
         let to_string = |text: &str| serde_json::Value::from(text).to_string();
         let is_literal = |text: &&str| {

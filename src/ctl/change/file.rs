@@ -33,7 +33,7 @@ pub(super) struct KeysFileFlags {
     no_values: bool,
 }
 
-/// A parsed keys file, with the command-line flags that selected it.
+/// A parsed keys file, with the command-line flags that it was loaded with.
 pub(super) struct LoadedKeys<'a> {
     flags: &'a KeysFileFlags,
     file: KeysFile,
@@ -72,15 +72,16 @@ impl LoadedKeys<'_> {
         self.flags.no_values || self.file.is_secret
     }
 
-    /// Computes the change that the keys file would make. Adds to `report` the changed keys, the prefixes that were
-    /// dropped from the file, and the hosts that run each changed hook.
+    /// Computes the change that the keys file would make, and describes it in `report`. The
+    /// description lists the changed keys, the prefixes that the file no longer contains, and the
+    /// hosts that run each changed hook.
     pub(super) async fn plan(
         &mut self,
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Request the diff before anything else. That request survives a leader election, and gives
-        // the clearest error message if the cluster refuses the change.
+        // Request the diff first, because the diff request is retried during a leader election. It
+        // also gives the clearest error message if the cluster refuses the change.
         let mut plan = self
             .compare(session)
             .await

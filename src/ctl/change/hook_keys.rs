@@ -40,8 +40,8 @@ impl HookGroups {
         Ok(Self(groups))
     }
 
-    /// Lists the prefixes below which the keys file defines hooks. Omits a prefix if hosts would
-    /// not trust hooks that this caller writes there.
+    /// Lists the prefixes below which the keys file defines hooks. Includes only prefixes for which
+    /// hosts accept the current user as a hook's author.
     pub(super) fn list_trusted_prefixes(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
@@ -111,7 +111,7 @@ impl HookGroups {
         Ok(changed)
     }
 
-    /// Lists the hook groups in which the keys file defines at least one hook.
+    /// Lists the hook prefixes, with their hosts, below which `wanted` defines at least one hook.
     fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
         let groups = self.0.iter();
         groups.filter(|group| wanted.keys.iter().any(|(key, _)| has_key(group, key)))

@@ -37,7 +37,6 @@ struct UndoFlags {
     force: bool,
 }
 
-/// Returns the clap definition of `etcdctl undo`.
 pub(crate) fn command() -> Command {
     UndoFlags::command()
 }

@@ -27,7 +27,8 @@ pub(super) const NO_CHANGE: &str =
 /// The hooks or rollouts that `--wait` waits for.
 pub(super) enum Awaited {
     Hooks(AwaitedHooks),
-    /// Only the hooks that set `rollout`. Used below cluster version 6, where the cluster knows no other hooks.
+    /// Only the hooks that set `rollout`. Used below cluster version 6, which does not track the
+    /// progress of other hooks.
     Rollouts(AwaitedRollouts),
 }
 
@@ -73,8 +74,8 @@ impl Awaited {
 }
 
 impl ChangeWait<'_> {
-    /// Waits for the outcome of the change. If the coordinator tracks no outcome for it, waits until the hooks have
-    /// applied the current keys.
+    /// Waits for the change to succeed or fail. If the cluster does not track its outcome, waits
+    /// instead until the hooks have applied the current keys.
     pub(super) async fn follow(&mut self, hooks: &AwaitedHooks) -> Result<(), Exit> {
         let mut deadline = WaitDeadline::new(self.limit);
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
@@ -127,9 +128,9 @@ impl ChangeWait<'_> {
 
     /// Waits for the change whose outcome determines the exit status, and returns that change.
     ///
-    /// Normally this is the command's own change. If the cluster tracks no outcome for that change,
-    /// this function waits for the changes that were already in progress, and returns the first
-    /// that did not succeed.
+    /// Normally this is the change that the command has made. If it has made none, or the cluster
+    /// tracks no outcome for it, waits for the changes that were already in progress instead.
+    /// Returns the first of those that did not succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,
@@ -210,7 +211,8 @@ impl ChangeWait<'_> {
         ))
     }
 
-    /// Waits for the automatic undo of a failed change, and returns a message that describes the result.
+    /// Waits until the hosts have applied the automatic undo of a failed change. Returns a message
+    /// that describes the result.
     async fn describe_undo(&mut self, hooks: &AwaitedHooks, failed: &FollowedChange) -> String {
         let undone = format!("change {} was undone", failed.id);
         let Some(undo) = failed.progress.undone_by else {

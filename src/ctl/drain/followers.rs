@@ -8,16 +8,17 @@ use crate::fleet::report::view::{Host, Presence, View};
 use crate::fleet::report::{ANNOUNCED, DRAINED, Item, PendingFollower};
 use crate::fleet::rollout::{is_same_service, to_service_keys};
 
-/// A service whose key has been removed, while some hooks that watch the key (such as a load
-/// balancer's) have yet to apply the removal.
+/// A service whose key has been removed, but which may still get traffic. Some hooks that watch the
+/// key, such as a load balancer's, have not confirmed the removal yet.
 pub(super) struct UnconfirmedWithdrawal {
     pub(super) label: String,
     /// A hook that reads the service's key and has not applied its removal. `None` if no particular
     /// hook is known to lag.
     pub(super) follower: Option<PendingFollower>,
-    /// Whether the drain fails unless the hooks that watch the service confirm its withdrawal. True
-    /// only if the drained instance is healthy and another instance can take its traffic, because a
-    /// load balancer may refuse to drop its last backend.
+    /// Whether the drain fails if the removal of the key stays unconfirmed.
+    ///
+    /// True only if the drained instance is healthy and another instance can take its traffic. The
+    /// last instance is exempt, because a load balancer may refuse to drop its last backend.
     pub(super) is_required: bool,
 }
 
@@ -40,9 +41,9 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // Ask the cluster whether hooks such as a load balancer's have applied the withdrawal.
-            // The announcer's report cannot tell, because it is stale or comes from an older
-            // release.
+            // The announcer's report is stale or comes from an older release. Ask the cluster
+            // instead whether the hooks that watch the service's key, such as a load balancer's,
+            // have applied its removal.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client
@@ -66,8 +67,8 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether all hooks that have yet to apply the key's removal are failing, so that
-    /// waiting does not help.
+    /// Returns whether only failing hooks have yet to apply the removal of the service's key. If
+    /// so, further waiting does not help.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

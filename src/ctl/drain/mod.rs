@@ -149,8 +149,9 @@ impl OperatorDrain<'_> {
         message
     }
 
-    /// Requests the drain until the cluster grants it, and returns a warning if the drain harms a service.
-    /// Fails if the drain is blocked by a problem that waiting cannot resolve.
+    /// Repeats the drain request until the cluster grants it. Returns the cluster's warning if the
+    /// drain harms a service. Fails if the drain is blocked by a problem that waiting cannot
+    /// resolve.
     async fn request(&self) -> Result<Option<String>, Exit> {
         let &Self {
             session,
@@ -196,9 +197,10 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Returns a warning for each withdrawn service that may still get traffic from a follower,
-    /// such as a load balancer. Without `--force`, fails if the follower's confirmation is
-    /// required.
+    /// Returns a warning for each withdrawn service that may still get traffic, because a hook such
+    /// as a load balancer's has not confirmed the withdrawal.
+    ///
+    /// Fails instead if the service is healthy and has another instance, unless `--force` is given.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -223,8 +225,8 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Appends the keys and locks that the drain has not withdrawn to the message `done`. Returns the
-/// message as an error if the host still announces a service, unless the host has stopped sending
+/// Appends a list of the keys and locks that the drained host still holds to the success message
+/// `done`. Returns the text as an error if the host still announces a service and is still sending
 /// status reports.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {

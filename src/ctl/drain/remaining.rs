@@ -21,9 +21,9 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum wait for a drained host's locks to disappear, and for keys that mention the host but
-/// are not in its report. The wait is short, because the processes that own those locks and keys
-/// may ignore drains.
+/// The maximum wait for a drained host's locks and unreported keys to disappear. An unreported key
+/// mentions the host, but is missing from the host's status report. The wait is short, because the
+/// owning processes may ignore drains.
 const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks, which are searched recursively.
@@ -36,9 +36,10 @@ const STILL_SET: &str = "still set; it expires unless a process renews it";
 pub(super) struct DrainRemainder {
     /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The host's locks, and keys that are absent from its report but mention its name or address.
+    /// The locks that the host still holds, and any unreported keys that mention the host's name or
+    /// address.
     pub(super) others: BTreeMap<String, String>,
-    /// Whether the host is sending reports, and so could have obeyed the drain.
+    /// Whether the host is sending status reports. If it is not, it may be unaware of the drain.
     pub(super) is_reporting: bool,
     pub(super) unconfirmed: Vec<UnconfirmedWithdrawal>,
 }
@@ -51,12 +52,13 @@ enum KeyState {
     Gone { index: u64 },
 }
 
-/// A poller that waits for a drained host to give up its keys and locks.
+/// A poller that waits until a drained host has withdrawn its service announcements and released
+/// its locks.
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The paths that the next poll searches for keys which belong to the host but are missing from
-    /// its report. `None` before the first poll.
+    /// The paths in which the next poll looks for keys that the host holds but has not reported.
+    /// `None` before the first poll.
     search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's services: the time that load balancers get to notice
     /// that a service's key is gone.
@@ -276,7 +278,8 @@ fn is_announced_elsewhere(key: &str, host: &Host, view: &View) -> bool {
     services.any(|item| item.key_or_name() == key && item.state != NOT_RUNNING)
 }
 
-/// Returns the lock name or key of `node`, with an explanation, if the node appears to belong to `host`.
+/// Checks whether `node` appears to be a lock or a service key of `host`. If so, returns the lock's
+/// name or the key, and a message for the operator.
 fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'n str, String)> {
     let value = node.value.as_deref().unwrap_or_default();
     let is_name = |word: &str| word == host.name || Some(word) == host.hostname.as_deref();
@@ -286,8 +289,8 @@ fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'
         let lock = node.key.rsplit_once('/')?.0;
         let process = format!("pid {pid}");
 
-        // Several daemons may share a hostname. Do not attribute the lock to `host` if another of
-        // those daemons reports a lock with the same pid.
+        // The lock's value names its holder by hostname and PID, and hostnames need not be unique.
+        // Skip the lock if another host with the same hostname reports a lock with that PID.
         let with_same_hostname = others.filter(|other| other.hostname == host.hostname);
         let belongs_to_host = is_name(hostname)
             && with_same_hostname

@@ -1,5 +1,5 @@
-//! `etcdctl hook accept`: releases hooks that are on hold because the cluster was replaced and the
-//! new cluster lacks their keys.
+//! `etcdctl hook accept`: resumes hooks that paused themselves because the cluster was replaced by
+//! one that lacks their keys.
 
 use std::path::Path;
 
@@ -28,8 +28,8 @@ pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Runs `etcdctl hook accept`. Resumes the hooks that are on hold because a new cluster lacks their
-/// keys, and prints their names.
+/// Runs `etcdctl hook accept`. A hook pauses if it finds a new cluster that lacks its keys. This
+/// command resumes such hooks, and prints their names.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

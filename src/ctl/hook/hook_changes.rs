@@ -67,8 +67,8 @@ pub(crate) async fn render_changes(
     Ok(text)
 }
 
-/// Adds to `hooks` the hooks that this host loads from keys, as they would be defined after
-/// `changes`.
+/// Extends `hooks` with this host's hooks that are defined in keys. Uses the definitions as they
+/// would be after `changes`.
 fn add_changed_key_hooks(
     hooks: &mut HookDirectory,
     state: &Path,

@@ -17,12 +17,12 @@ use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
 
-/// Validates the hook files, and renders their templates from the current keys if a member is reachable.
-/// With `must_render`, unreadable keys are an error. `errors` holds the errors that the caller has already found.
+/// Validates the hook files. If a member is reachable, also renders their templates from the
+/// current keys. With `must_render`, being unable to read the keys is an error.
 ///
 /// # Errors
 ///
-/// The errors of all hooks.
+/// Fails with the errors of all hooks, plus any that the caller has passed in `errors`.
 pub(crate) fn check(
     global: &GlobalOptions,
     hooks: &HookDirectory,
@@ -156,7 +156,7 @@ fn print_once(hook: Option<&str>, text: &str) {
     }
 }
 
-/// Returns an error for each destination file that a `checked` hook shares with another hook.
+/// Returns an error for each file that is written both by a hook in `checked` and by another hook.
 fn find_conflicts(hooks: &HookDirectory, checked: &[StatePlan]) -> Vec<String> {
     let mut writers = BTreeMap::new();
     let is_other =
@@ -262,8 +262,9 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
     })
 }
 
-/// Warns about each hook that finds no keys, but would with the other API or a different leading slash.
-/// Prints nothing if the cluster is unreachable.
+/// Warns about each hook that finds no keys, although matching keys exist in the other keyspace (v2
+/// or v3), or with the leading slash added or removed. Prints nothing if the cluster is
+/// unreachable.
 fn warn_of_keys_elsewhere(
     global: &GlobalOptions,
     subjects: &[(&String, Subject)],

@@ -1,5 +1,5 @@
-//! Supports the `etcdctl hook` subcommands for hooks that are defined in keys. The subcommands read
-//! the copies of those definitions that the hook service has saved on this host.
+//! Helpers for `etcdctl hook` to handle hooks that are defined in keys. They read the local copies
+//! of the definitions, which the hook service saves on this host.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -189,7 +189,6 @@ fn state_option() -> Arg {
         ))
 }
 
-/// Runs the selected subcommand of `etcdctl hook`.
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
         Some(("check", matches)) => {
@@ -226,7 +225,9 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         Some(("run", matches)) => run_until_stopped(global, matches),
         Some(("status", matches)) => hook_status::run(global, &state_directory(matches)),
         Some(("write", matches)) => {
-            // Ignore STATE_DIRECTORY, because in ExecStartPre= it belongs to another service.
+            // Use `--state-dir` or the default path, but not the `STATE_DIRECTORY` environment
+            // variable. `hook write` runs in another service's `ExecStartPre=`, so that variable
+            // names the other service's directory.
             let state = matches.get_one::<PathBuf>("state-dir");
             let state = state.map_or(Path::new(STATE_DIRECTORY), PathBuf::as_path);
 
@@ -366,9 +367,9 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            // Fall back to the ordinary client if no endpoint can authenticate the server. This is
-            // safe, because the ordinary client then refuses to read hook definitions, and reports
-            // why.
+            // Hook definitions may only be read from a server whose identity is verified. If no
+            // endpoint allows that, fall back to `client`, which refuses to read definitions and
+            // reports why.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

@@ -19,8 +19,8 @@ pub(crate) struct ShownWarnings(BTreeSet<String>);
 /// The hook definitions that the pending change adds, edits or removes.
 #[derive(Default)]
 pub(crate) struct ChangedHooks {
-    /// The changed hooks, as (hook name, host name). Their reports are ignored, because they
-    /// describe the old definitions.
+    /// The changed hooks, as (hook name, host name). What the hosts report about these hooks is
+    /// ignored, because it describes the old definitions.
     pub(crate) replaced: BTreeSet<(String, String)>,
     /// The new definitions of the changed hooks. Hooks without templates are omitted.
     pub(crate) new: Vec<RenderingHook>,
@@ -70,8 +70,9 @@ pub(crate) async fn check_template_keys(
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 
-            // Guess the hook's inputs if no host has reported them. That happens if the hosts are
-            // older than 0.4.0, or have been down since the members started.
+            // If no host has reported a hook that uses this template, guess which keys the hook
+            // reads. Reports are missing if the hosts run a release older than 0.4.0, or have been
+            // down since the members started.
             let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
             if !templates.any(|template| template.key == used.key)
                 && let Some(hook) = guess_hook(used, wanted)
@@ -176,17 +177,16 @@ fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {
     }
 }
 
-/// Guesses the settings of the hook that uses a template stored in a key. Assumes that the hook
-/// watches the prefix in `wanted` that contains the template. Returns `None` if there is no such
-/// prefix.
+/// Guesses the settings of the hook that uses the template key `used`. The hook is assumed to watch
+/// whichever prefix in `wanted` contains that key. Returns `None` if no prefix contains it.
 fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> {
     let prefix = wanted
         .prefixes
         .iter()
         .find(|prefix| is_within(&used.key, prefix))?;
 
-    // If the template's key is hidden (a segment starts with `_`), assume that the hook watches
-    // that key directly, because a listing of the prefix omits hidden keys.
+    // Listing a prefix omits hidden keys (those with a segment that starts with `_`). So if the
+    // template's key is hidden, assume that the hook watches that key instead of the prefix.
     let is_hidden = used.key[prefix.len()..].contains("/_");
     let key = if is_hidden { &used.key } else { prefix };
 

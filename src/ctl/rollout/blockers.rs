@@ -9,12 +9,13 @@ use crate::fleet::rollout::{
 pub(crate) struct Waiters<'a> {
     hosts: Vec<&'a str>,
     obstacle: &'a Obstacle,
-    /// The coordinator's details on what blocks the first host in `hosts`. `None` below cluster version 6.
+    /// The detailed reason why the first host in `hosts` must wait. `None` below cluster version 6.
     blocker: Option<&'a ListedBlocker>,
 }
 
-/// Groups the waiting hosts of a rollout by reason. Omits hosts that are drained, halted or set
-/// aside (skipped after a failure), because other messages cover them.
+/// Groups the waiting hosts of a rollout by the reason for their wait. Omits hosts that are
+/// drained, blocked by a halt, or waiting to retry after a failure, because other messages cover
+/// them.
 pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
     let mut groups: Vec<Waiters<'_>> = Vec::new();
 
@@ -61,7 +62,8 @@ pub(super) fn awaits_retry(host: &ListedHost) -> bool {
 }
 
 impl Waiters<'_> {
-    /// Formats one line with the waiting hosts, their reason, and any command that unblocks them.
+    /// Formats one line that says which hosts wait, why they wait, and which command, if any,
+    /// unblocks them.
     pub(crate) fn describe(&self, silent: &SilentHosts) -> String {
         let verb = if self.hosts.len() == 1 {
             "waits"
@@ -126,9 +128,10 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Below cluster version 6, the only remedy is `rollout release`. Suggest it only if the
-        // blocking host has stopped reporting, is broken or is drained. Releasing a host that is
-        // still working would put two hosts out of service at once.
+        // Without a `blocker` (below cluster version 6), the only possible advice is `rollout
+        // release`. Give it only if the blocking host has stopped reporting, is broken or is
+        // drained. Releasing a host in the middle of its turn would take two hosts out of service
+        // at once.
         let awaited = self.obstacle.host()?;
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;

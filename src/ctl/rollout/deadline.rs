@@ -13,19 +13,19 @@ use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::report::{DEAD, NOT_RUNNING};
 use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 
-/// The time without progress after which a wait gives up, if no `--timeout` is set. The wait
-/// continues beyond it while a reachable host is applying a change.
+/// How long etcdctl waits without seeing progress before it gives up, unless `--timeout` is set.
+/// The limit does not apply while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// The time without progress after which a wait gives up on a host that is taking its turn but has
-/// no status report. Applies only without `--timeout`.
+/// The time for which `etcdctl` waits without progress for a host that holds a turn but sends no
+/// status report. Applies only without `--timeout`.
 ///
-/// Without a report, a slow hook looks the same as a dead hook. The limit therefore exceeds the sum
-/// of a turn's default timeouts.
+/// It exceeds the sum of a turn's default timeouts, because without a report a slow hook looks the
+/// same as a dead hook.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The interval at which the deadline is extended while a long turn is still running. A cluster outage shorter than this
-/// does not end the wait.
+/// The remaining time below which the deadline is extended if a turn is still running. Extending
+/// this early lets the wait survive a short cluster outage.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.
@@ -60,7 +60,8 @@ impl WaitDeadline {
         }
     }
 
-    /// Retries a request across the members until it succeeds, is refused, or the deadline passes.
+    /// Retries `request` on the cluster's members until it succeeds or is refused. Gives up at the
+    /// deadline.
     pub(super) async fn retry<T, F>(
         &self,
         session: &Session,
@@ -122,8 +123,10 @@ impl WaitDeadline {
     }
 }
 
-/// Returns whether the wait is held up by a step that has its own timeout. That is either a running
-/// hook without `rollout`, or the coordinator's wait for a service to become healthy.
+/// Returns whether a step that has its own timeout is still in progress. There are two such steps:
+///
+/// - A hook that has no `rollout` setting is applying a change or rolling back.
+/// - The coordinator is waiting for a service to become healthy.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     let is_running = list_unregistered(overview, hooks)
         .iter()
@@ -133,8 +136,10 @@ fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -
     is_running || (is_observed && idle < UNOBSERVED_TURN_LIMIT)
 }
 
-/// Returns whether any host that is taking its turn still has a running hook process. A hook
-/// without a report counts as running until `idle`, the time without progress, reaches
+/// Returns whether any rollout turn is held by a hook whose process is still alive. `idle` is the
+/// time since the last progress.
+///
+/// A hook without a status report is assumed to be alive until `idle` reaches
 /// [`UNOBSERVED_TURN_LIMIT`].
 fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool {
     let trusts_records = idle < UNOBSERVED_TURN_LIMIT;
@@ -143,8 +148,8 @@ fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool 
         .any(|(host, hook)| is_hook_alive(reports, host, hook).unwrap_or(trusts_records))
 }
 
-/// Lists the running turns as (host name, hook name), including turns of other rollouts that block
-/// the rollouts in `overview`. Skips turns that are known to be stuck.
+/// Lists the running turns as (host name, hook name). Includes any turn in another rollout that a
+/// host in `overview` is waiting for. Skips turns that are known to be stuck.
 fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
     let mut turns = Vec::new();
 

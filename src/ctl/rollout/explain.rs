@@ -14,8 +14,8 @@ use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
-/// The timeout for optional requests that only add detail to a message. A request that polls a
-/// rollout also gets at least this long, even if the wait's deadline is closer.
+/// The timeout for optional requests that only add detail to a message. It is also the minimum
+/// timeout for a request that polls a rollout.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \
@@ -27,7 +27,8 @@ const OUTPUT_WITHHELD: &str = "its output needs permission: root can read it and
 /// The hosts in a rollout whose daemons have stopped reporting.
 #[derive(Default)]
 pub(crate) struct SilentHosts {
-    /// The names of the silent hosts, or `None` if the host reports were not read.
+    /// The names of the hosts that have stopped reporting, or `None` if the host reports were not
+    /// read.
     pub(super) names: Option<BTreeSet<String>>,
     pub(super) error: Option<String>,
 }
@@ -223,7 +224,8 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
     lines.iter().map(|line| to_line(line)).collect()
 }
 
-/// Returns a note that lists which hosts share each version of the hook file, or `None` if all have the same file.
+/// Returns a note that groups the hosts by their version of the hook file, or `None` if all hosts
+/// have the same version.
 pub(crate) fn describe_files(rollout: &ListedRollout) -> Option<String> {
     let mut files: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for host in &rollout.hosts {
@@ -244,7 +246,8 @@ pub(crate) fn describe_files(rollout: &ListedRollout) -> Option<String> {
     )))
 }
 
-/// Returns an upgrade warning that names the hosts whose hooks predate release 0.3.0, or `None` if there are none.
+/// Returns an upgrade warning that names the hosts whose hook service is older than release 0.3.0,
+/// or `None` if there are none.
 pub(crate) fn describe_old_agents(rollout: &ListedRollout) -> Option<String> {
     let old = rollout.hosts.iter().filter(|host| host.lacks_rule);
     let names = Vec::from_iter(old.map(|host| host.name.as_str())).join(", ");

@@ -31,8 +31,7 @@ pub(crate) struct AwaitedHooks {
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
     /// The IDs of the changes that were already in progress when this command started. They are
-    /// read before the command writes anything, because a later query could miss a change that has
-    /// just been undone.
+    /// fetched up front, because a change that is undone in the meantime would no longer be listed.
     earlier_changes: Vec<u64>,
 }
 
@@ -123,7 +122,8 @@ impl AwaitedHooks {
         Ok(followed)
     }
 
-    /// Waits for the changes that were in progress before this command, and returns the first that does not succeed.
+    /// Waits for the changes that were already rolling out when this command started. Returns the
+    /// first change that does not succeed, if any.
     pub(crate) async fn adopt_earlier_changes(
         &self,
         session: &Session,
@@ -138,7 +138,8 @@ impl AwaitedHooks {
 
             match &followed.progress.outcome {
                 None | Some(ChangeOutcome::Succeeded) => {}
-                // Skip a change that was superseded before this command began, because only its replacement matters.
+                // Skip a change that was superseded by another change in `earlier_changes`. This
+                // loop waits for that other change too.
                 Some(ChangeOutcome::Superseded { by, .. }) if self.earlier_changes.contains(by) => {
                 }
                 Some(_) => return Ok(Some(followed)),

@@ -73,7 +73,8 @@ impl FollowedChange {
         }
     }
 
-    /// Returns whether the leader or a host has not yet acknowledged the change.
+    /// Returns whether it is too early to judge the change: either the leader lists no hooks for it
+    /// yet, or an undrained host has yet to confirm that it has reread its keys.
     pub(super) fn awaits_confirmation(&self) -> bool {
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
@@ -84,7 +85,7 @@ impl FollowedChange {
         self.progress.hooks.is_empty() || self.overview.rollouts.iter().any(is_unconfirmed)
     }
 
-    /// Lists the state of each hook that the change covers.
+    /// Lists the state of each hook that the change affects.
     fn list_steps(&self) -> Vec<HookLine<'_>> {
         self.progress
             .hooks
@@ -100,8 +101,8 @@ impl FollowedChange {
             return steps;
         }
 
-        // Show halts and newly seen failures as "waiting", because they may be left over from an earlier change that
-        // this change is about to repair.
+        // Show a halted hook as "waiting", and do the same for a failure that appears for the first
+        // time. Either may be left over from an earlier change, which this change may repair.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             if is_new_failure || step.state == name_stage(HookStage::Halted) {
@@ -201,7 +202,8 @@ impl FollowedChange {
         lines.join("\n")
     }
 
-    /// Returns whether the change is still in effect (neither undone nor superseded), so that the rollouts' state reflects it.
+    /// Returns whether the change is neither undone nor superseded. Only then does the current
+    /// state of the rollouts describe this change.
     pub(crate) fn is_in_effect(&self) -> bool {
         !self.is_superseded() && !self.is_undone_by_cluster() && self.progress.undone_by.is_none()
     }
@@ -315,7 +317,8 @@ impl FollowedChange {
         }
     }
 
-    /// Describes the hooks that have failed and, after a timeout, the hooks that are delaying the change.
+    /// Describes the hooks that have failed. If the wait has timed out, also describes the hooks
+    /// that are delaying the change.
     async fn describe_causes(&self, session: &Session) -> Vec<String> {
         let is_cause = |hook: &&HookResult| {
             let is_queued =
@@ -324,9 +327,9 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Show failures from before this change too, because a hook may have been failing since
-        // then. The exception is a change that is suspected of causing the failure, or that a later
-        // change has superseded: show only the failures after it.
+        // If this change is a suspected cause or was superseded, show only the failures since the
+        // change. In any other case show older failures too, because the hook may have been failing
+        // already.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)
@@ -357,8 +360,8 @@ impl FollowedChange {
                 return explain::describe_step(session, halt);
             }
 
-            // The halt does not include the failed command's output, which can arrive later. Fetch
-            // the output from the host's status report.
+            // The halt does not include the failed command's output yet, so fetch the output from
+            // the host's status report.
             return detail_hook(session, hook, halt.index).await;
         }
 

@@ -104,7 +104,7 @@ pub(super) fn find_participant<'a>(
     rollout.hosts.iter().find(|host| host.name == hook.host)
 }
 
-/// Lists the hooks that take part in no rollout.
+/// Lists the hooks that are not registered in any rollout of `overview`.
 pub(super) fn list_unregistered<'a>(
     overview: &Overview,
     hooks: &'a [HookResult],
@@ -115,7 +115,8 @@ pub(super) fn list_unregistered<'a>(
         .collect()
 }
 
-/// Lists the hosts that have a hook in one of the selected stages.
+/// Lists the names of the hosts that have a hook whose stage satisfies `is_selected`, sorted and
+/// without duplicates.
 pub(super) fn list_hosts_at(
     hooks: &[HookResult],
     is_selected: impl Fn(HookStage) -> bool,
@@ -145,8 +146,9 @@ pub(super) fn summarize_hook(hook: &HookResult) -> String {
     to_line(&line)
 }
 
-/// Returns the failed step and its output, if the hook has failed at `min_index` or later. Otherwise returns commands with
-/// which the user can investigate.
+/// Returns lines that explain a hook's problem to the user. For a failure at store index
+/// `min_index` or later, they show the failed step and its output. In other cases, they suggest
+/// diagnostic commands.
 pub(super) async fn detail_hook(
     session: &Session,
     hook: &HookResult,

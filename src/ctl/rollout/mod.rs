@@ -120,7 +120,6 @@ pub(crate) fn command() -> Command {
         ])
 }
 
-/// Runs the `etcdctl rollout` subcommand that `matches` selects.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let Some((verb, matches)) = matches.subcommand() else {
         return Err(Exit::usage(
@@ -129,7 +128,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     };
     let selection = RolloutSelection::read(matches);
 
-    // Take `--timeout` out of the session options for `wait`, where it limits the whole wait instead of each response.
+    // For `rollout wait`, `--timeout` limits the whole wait. Remove it from the session options, so
+    // that it does not also apply to each request.
     let mut global = global.clone();
     let limit = if verb == "wait" {
         global.timeout.take()

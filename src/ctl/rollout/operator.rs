@@ -29,7 +29,8 @@ pub(super) async fn set_pause(
                 exit.message += &format!(": this needs write permission for {key}");
             }
 
-            // List the rollouts that were updated before the error, because permissions can differ between rollouts.
+            // List the rollouts that were already updated. The command can partly succeed, because
+            // the caller may have permission for only some rollouts.
             exit.message
                 .extend(lines.iter().map(|line| format!("\n{line}")));
             return Err(exit);
@@ -55,8 +56,8 @@ pub(super) async fn set_pause(
     print_done(session, &lines.join("\n"))
 }
 
-/// Resumes each halted rollout in `overview`. Hosts that were set aside (skipped after a failure)
-/// may also try again.
+/// Resumes each halted rollout in `overview`. Also allows a retry on the hosts that a rollout has
+/// skipped after they failed.
 pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), Exit> {
     let mut lines = Vec::new();
 
@@ -119,7 +120,8 @@ pub(super) async fn release(session: &Session, overview: Overview, name: &str) -
     print_done(session, &lines.join("\n"))
 }
 
-/// Stops all rollouts and reboots from waiting for host `name`, and prints the service instances that the cluster forgets.
+/// Stops all rollouts and reboots from waiting for host `name`. Prints the host's service instances
+/// that this removes from the cluster's records.
 pub(super) async fn release_everywhere(
     session: &Session,
     overview: Overview,
@@ -137,8 +139,8 @@ pub(super) async fn release_everywhere(
     }
 
     let mut text = format!("Host {name} released: no rollout or reboot waits for it");
-    // List the host's service instances that the release removed from the cluster's records. Ignore
-    // a failed fetch, because the release has already succeeded.
+    // Tell the user which of the host's service instances the cluster has now forgotten. Ignore a
+    // failed fetch, because `rollout release` itself has already succeeded.
     if let Ok(after) = session.client.fetch_rollouts().await {
         let remaining = list_instance_keys(&after, name);
         for key in remembered.iter().filter(|key| !remaining.contains(key)) {
@@ -148,7 +150,8 @@ pub(super) async fn release_everywhere(
     print_done(session, &text)
 }
 
-/// Lets host `name` proceed in the rollouts in `overview` without waiting for the health of other hosts.
+/// Allows host `name` to proceed without waiting for other hosts to be healthy. Affects only the
+/// rollouts in `overview`.
 pub(super) async fn override_waits(
     session: &Session,
     overview: Overview,
@@ -169,7 +172,8 @@ pub(super) async fn override_waits(
         return Err(refuse_host(name));
     }
 
-    // If the host does not appear to be waiting, send the override anyway, so that the cluster decides and explains a refusal.
+    // Send the override even if the host does not appear to be waiting. The cluster has the current
+    // state, and gives a reason if it refuses.
     let groups = if waiting.is_empty() {
         registered
     } else {

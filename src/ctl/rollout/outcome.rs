@@ -34,7 +34,8 @@ pub(crate) enum WaitOutcome {
     },
     /// Some hosts have faults that are not attributed to the change. All other hosts have applied the change.
     FaultyHosts,
-    /// A hook without `rollout` is failing, or a hook of any kind cannot start applying the keys.
+    /// A hook that has no `rollout` setting is failing, or any hook is unable to start applying the
+    /// keys.
     FailedHooks,
     /// A later change has undone the awaited change, or has replaced it after a failure.
     Superseded,
@@ -49,7 +50,8 @@ pub(crate) struct WaitReport {
     /// The hosts that have stopped reporting. Fetched only if the wait has failed.
     silent: SilentHosts,
     failure: Option<String>,
-    /// The lines that describe the cause of each halt. They omit the remedies, which no longer apply after an undo.
+    /// The cause of each halt, without advice on how to end it. Such advice would be out of date
+    /// once the change is undone.
     pub(crate) causes: Vec<String>,
 }
 
@@ -65,10 +67,11 @@ impl WaitReport {
         }
     }
 
-    /// Builds and stores the failure message, with `remarks` at its end. Does nothing after a success.
+    /// Builds and stores the failure message, with `remarks` at its end. Does nothing if the wait
+    /// succeeded.
     ///
-    /// Set `has_host_list` if the caller prints all hosts itself. The message then lists only hosts with a suggested
-    /// command.
+    /// Set `has_host_list` if the caller prints all hosts itself. The message then names only the
+    /// hosts for which it can suggest a command to the operator.
     pub(super) async fn explain(
         &mut self,
         session: &Session,
@@ -132,7 +135,8 @@ impl WaitReport {
         self.failure = Some(lines.join("\n"));
     }
 
-    /// Removes the output of failed hook steps from the JSON, because it may contain secret values.
+    /// Removes the output of failed hook steps from the JSON result, because a step may have
+    /// printed secret values.
     pub(super) fn hide_output(&mut self) {
         explain::hide_output(&mut self.overview.rollouts);
     }
@@ -205,7 +209,8 @@ impl WaitReport {
     /// Prints the result of `rollout wait`.
     pub(super) fn print(&self, output: Output) -> Result<(), Exit> {
         if self.failure.is_some() {
-            // Ignore print errors, because a closed pipe would turn the failure into exit status 0.
+            // Ignore print errors. A closed pipe is mapped to exit status 0, which would hide the
+            // rollout's failure.
             let _ = output.print_result("", &self.to_json());
             return self.to_result();
         }
@@ -303,8 +308,8 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait timed out before an idle host confirmed that it has reread its
-    /// keys. Such a host's phase may be stale.
+    /// Returns whether `host` was idle, but did not answer the request to reread its keys before
+    /// the wait timed out. If so, its reported phase may be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn
@@ -312,8 +317,8 @@ impl WaitReport {
             && self.targets.is_unconfirmed(rollout, host)
     }
 
-    /// Returns the commands to suggest if waiting was abandoned while `host` was stuck. Returns an
-    /// empty string for any other host.
+    /// Suggests commands for diagnosing or skipping `host`, if the host is stuck and etcdctl has
+    /// given up waiting. Returns an empty string in all other cases.
     fn advise(&self, rollout: &ListedRollout, host: &ListedHost) -> String {
         let has_no_known_cause = host.waits_for.is_none()
             && !host.has_turn

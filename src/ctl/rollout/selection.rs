@@ -15,14 +15,14 @@ pub(super) enum RolloutSelection {
         api: Option<Api>,
         hook: Option<String>,
     },
-    /// The rollouts that watch a key at, above or below one of the prefixes.
+    /// The rollouts whose watched key is one of `prefixes`, or an ancestor or descendant of one.
     Overlapping { api: Api, prefixes: Vec<String> },
 }
 
 impl RolloutSelection {
     pub(super) fn read(matches: &ArgMatches) -> Self {
         let key = args::text(matches, "key");
-        // Accept a `v3:` prefix, because that is how tables print v3 keys.
+        // Accept `v3:<key>`, so that users can paste v3 keys as `etcdctl` prints them in tables.
         let labelled = key.and_then(|key| key.strip_prefix("v3:"));
         let api = args::text(matches, "api").and_then(Api::from_name);
         Self::Named {

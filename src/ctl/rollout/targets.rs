@@ -22,23 +22,27 @@ use crate::fleet::rollout::{
     Overview, Phase,
 };
 
-/// The versions of the keys that a command is waiting for hosts to apply, as read when the wait
-/// began. Also tracks which hosts have since confirmed that they are up to date.
+/// The goal of a command such as `rollout wait`: the versions of the keys that the hosts must
+/// apply, fixed when the wait begins. Also tracks which hosts have confirmed that they are up to
+/// date.
 pub(super) struct WaitTargets {
     /// The prefixes that the user has named. If the user may not read all of a hook's keys, the
     /// wait covers only the keys below these prefixes.
     prefixes: Vec<String>,
-    /// The state of the rollouts when the wait began. It is fetched before the keys that hosts must
-    /// apply are read.
+    /// The state of the rollouts when the wait began, fetched before the keys in `states` were
+    /// read.
     first: Overview,
-    /// The store index and the digest that hosts must reach, for each set of watched keys.
+    /// The version that hosts must apply, for each set of watched keys: a store index, and the
+    /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. A host must reach this
-    /// index if there is no better evidence of its progress. That is the case if its release is too
-    /// old to confirm that it is up to date, and the user may not see its key digest.
+    /// The index of the last recorded change to each set of watched keys.
+    ///
+    /// This is a fallback for judging whether a host is up to date. It is used if the host's
+    /// release is too old to confirm that itself, and the user may not see the host's key digest.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
-    /// The status of the selected hooks according to the coordinator. Empty below cluster version 6.
+    /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
+    /// 6.
     pub(super) hooks: Vec<HookResult>,
     /// Whether `hooks` may be incomplete, because the queried member has not yet received all host reports.
     pub(super) lacks_reports: bool,
@@ -51,11 +55,12 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's confirmation that it has reread its keys. `index` and `applied_index` are the host's
-/// values at that time. `has_applied` says whether the host has since applied those keys.
+/// A host's confirmation that it has reread its keys. It is kept across polls, because by the next
+/// poll the host may be applying a later change.
 ///
-/// The confirmation is kept across polls, because the host may already be applying a later change
-/// at the next poll.
+/// - `index` is the index of the keys that the host had read.
+/// - `applied_index` is the index that the host had applied when it confirmed.
+/// - `has_applied` becomes true once the host has applied the keys at `index`.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -76,7 +81,8 @@ impl WaitTargets {
         }
     }
 
-    /// Reads and stores the current index and digest for each set of watched keys that has not been read yet.
+    /// Reads the keys that each host's hook watches, and stores their index and digest as the state
+    /// to wait for. Each set of keys is read only once.
     pub(super) async fn read(
         &mut self,
         client: &Arc<Client>,
@@ -95,13 +101,13 @@ impl WaitTargets {
     }
 
     /// Looks up the index of the last change to each host's keys, so that the command can wait for
-    /// the host to reach that index.
+    /// the host to reach that index. Call this after [`WaitTargets::read`].
     ///
-    /// This is a fallback for hosts that are too old to confirm on request that they are up to
-    /// date. It is used only if the user may not see the digest of the host's keys.
+    /// This is a fallback, used for a host only if all of these conditions hold:
     ///
-    /// It works only if the change history tracks the watched keys. Call it after
-    /// [`WaitTargets::read`].
+    /// - The host's release is too old to confirm on request that it is up to date.
+    /// - The user may not see the digest of the host's keys.
+    /// - The change history tracks the watched keys.
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -115,8 +121,9 @@ impl WaitTargets {
                         Vec::from_iter(entry.key().iter().map(|subject| subject.key.clone()));
                     let change = find_change(session, rollout.group.api, &keys, *index).await;
 
-                    // Ignore a history entry that omits some keys or values, because later changes
-                    // may be missing from the history.
+                    // Ignore a partial history entry, which omits some keys or values. Once the
+                    // history is known to be incomplete, the entry may not be the last change to
+                    // these keys.
                     entry.insert(
                         change
                             .filter(|change| !change.is_partial)
@@ -146,9 +153,9 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // A probe asks the hosts to reread their keys and hook files. If the rollout's probe
-            // number is below ours, a restore from backup has lost our probe. Forget it, so that
-            // the next poll sends a new one.
+            // Requests that the hosts reread their keys and hook files are numbered. If the
+            // cluster's latest number is below that of our request, a restore from backup has lost
+            // the request. Forget it, so that the next poll sends a new one.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -217,9 +224,9 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the unfinished hooks that take part in no rollout. These are the pending hooks, the
-    /// failed hooks, and the hooks that are still awaited although their host has stopped
-    /// reporting.
+    /// Lists the hooks without `rollout` that have not applied the keys: those that are pending or
+    /// have failed. A hook whose host has stopped reporting is included too, unless it is in
+    /// `left_out`.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
@@ -229,8 +236,8 @@ impl WaitTargets {
         hooks
     }
 
-    /// Returns whether the wait must continue for a host, because it has not applied the keys or is
-    /// unhealthy. Drained and skipped hosts are never pending.
+    /// Returns whether `host` still has to apply the keys or become healthy. Returns false for a
+    /// drained host, and for a host that is skipped because it has stopped reporting.
     pub(super) fn is_pending(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         !self.has_passed(rollout, host) && !host.is_drained && !self.is_left_out(rollout, host)
     }
@@ -247,8 +254,8 @@ impl WaitTargets {
             && !has_halted_by_loss(rollout, host)
     }
 
-    /// Returns whether `host` has failed to apply the awaited keys, and the rollout continues
-    /// without that host.
+    /// Returns whether the rollout is continuing without `host` after that host failed to apply the
+    /// keys.
     pub(super) fn is_left_behind(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         if rollout.halt.is_some() || self.is_unconfirmed(rollout, host) {
             return false;
@@ -262,8 +269,8 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // Check the queue too. A host that the rollout has skipped after a failure stays marked as
-        // skipped, even while it is queued for another attempt.
+        // A host that is queued for another attempt is not left behind. Check the queue explicitly,
+        // because `set_aside` stays set during that wait.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -284,7 +291,8 @@ impl WaitTargets {
             return false;
         };
 
-        // Accept a matching digest at any index: a host only sees changes to its own keys, so its index can lag the store's.
+        // If the host's digest matches the expected keys, ignore its index. That index can lag
+        // behind the store's, because the host sees only changes of the keys that it watches.
         let target_index = self.find_changed(rollout, host).unwrap_or(*index);
         let has_reached_index = host.applied_index >= Some(target_index);
         if host.state.is_empty() {
@@ -343,8 +351,9 @@ impl WaitTargets {
                 .any(|host| (are_all_drained || self.is_pending(rollout, host)) && is_blocked(host))
     }
 
-    /// Returns an explanation if the awaited keys were reverted, or were replaced after a failure. The rollout then looks
-    /// complete, although the hosts do not run the awaited values.
+    /// Returns an explanation if the rollout looks complete, but the hosts do not run the values
+    /// that this command waits for. This happens if those values were reverted, or were replaced
+    /// after a failure.
     pub(super) async fn find_reversal(
         &self,
         client: &Arc<Client>,
@@ -419,8 +428,8 @@ impl WaitTargets {
 
     /// Lists the keys that a host's hook watches.
     ///
-    /// An empty digest in `rollout` means that the user may not read all of those keys. The list is
-    /// then narrowed to the prefixes that the user has named.
+    /// If the user may not read all of those keys, lists only the parts within `self.prefixes`. The
+    /// cluster signals the missing permission by leaving the hosts' `state` digests empty.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout
@@ -453,8 +462,10 @@ impl WaitTargets {
     }
 }
 
-/// Returns whether a host has applied its files and is idle. A host that is `Applied` but still
-/// holds a turn does not count, because its record comes from a restored backup and may be stale.
+/// Returns whether a host has applied its files and is idle.
+///
+/// A host can be `Applied` and still hold a turn after the cluster was restored from a backup. That
+/// state may be stale, so it does not count as idle.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }
@@ -474,7 +485,8 @@ fn is_within(key: &str, prefix: &str) -> bool {
 }
 
 async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
-    // Use index 0 for a host that watches none of the named keys, so that any index it has applied is enough.
+    // If there are no keys to read, return index 0, so that the host counts as up to date whichever
+    // index it has applied.
     if subjects.is_empty() {
         return Ok((0, String::new()));
     }

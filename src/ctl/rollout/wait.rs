@@ -24,19 +24,19 @@ use crate::host::stderr;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The minimum time that hosts get to answer the probe (the request to reread their keys and hook
-/// files), even if `--timeout` is shorter.
+/// The minimum time to wait for hosts to confirm that they have reread their keys and hook files.
+/// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum wait for a failed host to reread its hook file and keys on request, before the halt
-/// is reported.
+/// The maximum time to delay reporting a halt while the failed host is asked to reread its hook
+/// file and keys.
 ///
 /// The host's response may show that its hook file has been corrected. The wait is limited, because
 /// the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// How long to keep waiting after a rollout has continued without a failed host, in case that host
-/// retries. The cluster does not report whether a retry is coming.
+/// The extra time to wait when a rollout has skipped a failed host. The host may be about to retry,
+/// and the cluster does not report whether it will.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// How long a hook may be unable to start a change before it counts as failed. This gives the hook
@@ -46,8 +46,8 @@ const RESTART_GRACE: Duration = Duration::from_secs(20);
 /// The rollouts that a command waits for.
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,
-    /// Whether the cluster can query rollouts by prefix, and ask hosts to confirm that they are up
-    /// to date. Both need cluster version 5.
+    /// Whether the cluster version is at least 5, which is needed to query rollouts by prefix and
+    /// to ask hosts whether they are up to date.
     pub(super) has_shared_queue: bool,
 }
 
@@ -96,8 +96,9 @@ pub(super) async fn run(
         .print(session.output)
 }
 
-/// Fails if the named key is missing from every selected hook's keyspace but exists in the other keyspace (v2 or v3).
-/// Without this check, the wait would succeed although the hosts have only applied their defaults.
+/// Fails if the key was evidently written with the wrong API: it is missing from the keyspace (v2
+/// or v3) of every selected hook, but exists in the other one. Otherwise the wait would succeed,
+/// although the hosts have only rendered their templates' default values.
 async fn check_keyspace(
     session: &Session,
     selection: &RolloutSelection,
@@ -125,7 +126,8 @@ async fn check_keyspace(
     )))
 }
 
-/// Warns if the key also exists in a keyspace that no rollout watches, because the operator may have changed it there.
+/// Warns if the selected key exists in a keyspace (v2 or v3) that none of the rollouts watches. The
+/// operator may have changed the key in the wrong keyspace.
 async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, overview: &Overview) {
     let is_selected_by_key_only = matches!(
         selection,
@@ -160,12 +162,15 @@ async fn warn_of_unfollowed(session: &Session, selection: &RolloutSelection, ove
 }
 
 impl AwaitedRollouts {
-    /// Waits until all hosts have applied the current keys and hook files. Also stops if a halt or a later change prevents
-    /// that, or if the [`WaitDeadline`] passes. The caller must print [`WaitReport::format_hosts`].
+    /// Waits until all hosts have applied the current keys and hook files. Gives up if a halt or a
+    /// later change makes that impossible, or if `deadline` passes.
+    ///
+    /// The caller must print the hosts' states with [`WaitReport::format_hosts`].
     ///
     /// # Errors
     ///
-    /// Fails if the rollouts or their keys cannot be read at the start, or if the rollouts disappear.
+    /// Fails if the rollouts or their keys cannot be read at the start, or if the rollouts
+    /// disappear.
     pub(crate) async fn wait(
         &self,
         session: &Session,
@@ -217,8 +222,9 @@ impl AwaitedRollouts {
         Ok(report)
     }
 
-    /// Polls the cluster and updates `overview` until the wait has an outcome. After a timeout, may also return a remark
-    /// on the cause, such as a failed request.
+    /// Polls the cluster and updates `overview` until the rollouts succeed or fail, or `deadline`
+    /// passes. The optional string explains a timeout, for example with the error of a failed
+    /// request.
     async fn poll(
         &self,
         session: &Session,
@@ -287,7 +293,8 @@ impl AwaitedRollouts {
         }
     }
 
-    /// Fetches the status of the selected hooks from the coordinator. The result is empty below cluster version 6.
+    /// Fetches the status of the selected hooks from the cluster. Returns an empty result below
+    /// cluster version 6, where the cluster does not track that status.
     async fn fetch_hooks(
         &self,
         session: &Session,
@@ -359,7 +366,7 @@ pub(super) fn choose_pause(
     pause.min(longest).max(POLL_INTERVAL)
 }
 
-/// Returns how long host faults must persist before the wait reports them as a failure.
+/// Returns how long a fault on a host must persist before the command stops waiting and fails.
 fn choose_grace(targets: &WaitTargets, overview: &Overview) -> Duration {
     let has_unable_host = overview.rollouts.iter().any(|rollout| {
         rollout

@@ -97,7 +97,6 @@ struct HostRenderer<'a> {
     writers: BTreeMap<PathBuf, String>,
 }
 
-/// Returns the definition of `etcdctl render`.
 pub(crate) fn command() -> Command {
     RenderFlags::command()
 }
@@ -189,8 +188,8 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 
 /// Creates the directory of `--out`, and returns its canonical path.
 fn create_root(out: &Path) -> Result<PathBuf, Exit> {
-    // Use 0700, because a rendered file with secrets may be world-readable and rely on its
-    // directory's permissions.
+    // Use 0700 to protect secrets. A rendered file may have a world-readable mode, because on a
+    // real host its directory protects it.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
     let root = created
         .and_then(|()| out.canonicalize())

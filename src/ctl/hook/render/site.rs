@@ -105,7 +105,8 @@ impl SiteKeys {
             .any(|key| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Returns whether any template of `hook` is stored in a key from a keys file with `secret: true`.
+    /// Returns whether any template of `hook` is stored in a secret key. A key is secret if its
+    /// keys file has `secret: true`.
     pub(super) fn has_secret_template(&self, hook: &Hook) -> bool {
         let labels = hook.list_source_keys();
         self.list_secrets(hook.api)
